@@ -40,6 +40,7 @@ if TYPE_CHECKING:
         SegmentTable,
         Status,
         Video,
+        VideoReader,
         align,
         classify,
         compare,
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
         load,
         load_features,
         open_index,
+        open_video,
         plan,
         push,
         read_list,
@@ -87,6 +89,7 @@ __all__ = [
     "Status",
     "Video",
     "VideoFeaturesError",
+    "VideoReader",
     "WeightsError",
     "align",
     "classify",
@@ -101,6 +104,7 @@ __all__ = [
     "load",
     "load_features",
     "open_index",
+    "open_video",
     "plan",
     "push",
     "read_list",
@@ -117,6 +121,7 @@ _READER_MODULES = {
     "iter_features": ".outputs.readers.load_features",
     "load_features": ".outputs.readers.load_features",
     "open_index": ".outputs.readers.index",
+    "open_video": ".extraction.whole_video.open_video",
 }
 
 sys.meta_path.insert(0, LegacyModuleFinder())

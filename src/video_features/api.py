@@ -23,9 +23,11 @@ from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
+from .extraction.whole_video.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
+from .media.video_reader import VideoReader
 from .media.video_spec import Video
 from .models import registry
 from .models.base import ModelFamily
@@ -73,6 +75,7 @@ __all__ = [
     "SegmentTable",
     "Status",
     "Video",
+    "VideoReader",
     "align",
     "classify",
     "compare",
@@ -86,6 +89,7 @@ __all__ = [
     "load",
     "load_features",
     "open_index",
+    "open_video",
     "plan",
     "push",
     "read_list",

@@ -143,7 +143,8 @@ class ParsedConfig:
 
         run = request.run
         videos = chain.from_iterable(
-            iter_list(file, video_root, run.source_fps, precut=precut) for file in self.list_files
+            iter_list(file, video_root, run.source_fps, precut=precut, uses_columns=request.uses_columns)
+            for file in self.list_files
         )
         # Even of a streamed list, read one video now, to fail early if the list cannot be read.
         num_preloaded = 1 if run.streams_list else None

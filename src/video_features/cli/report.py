@@ -246,7 +246,7 @@ def _format_speed(outcome: Outcome) -> str:
 
 
 def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
-    if plan.frames or plan.sound_seconds:
+    if plan.frames or plan.sound_seconds or plan.shapes:
         length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
         rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
         change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
@@ -254,8 +254,10 @@ def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
     about = "about " if plan.is_estimate else ""
     for name, shapes in plan.shapes.items():
         frames = plan.frames.get(name)
-        source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
+        if not shapes:
+            click.echo(f"  {name}: its own code chooses the frames and shapes")
         for key, shape in shapes.items():
+            source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
             title = _output_name(name, request.get_feature(name), key)
             steps = pluralize(shape[0], "time step")
             click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from functools import cache, partial
 from pathlib import PurePath
@@ -312,29 +312,17 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
-        fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
-        segment = make_segment(start_seconds, end_seconds)
-        name = "array"
-        video_id = None
-        if isinstance(source, Video):
-            if segment is not None and source.segment is not None:
-                raise SettingsError(
-                    f"the Video already has a time range ({source.segment.describe()}); "
-                    "leave out start_seconds and end_seconds"
-                )
-            segment = segment or source.segment
-            name = source.path
-            video_id = source.id
-            source = source.source
-        video: Source = as_source(source)
-        _check_single_input(video, has_fps=fps is not None)
-        with open_source(video, fps=fps, segment=segment, array_name=name) as opened:
-            (result,) = run_extractors(opened, [self])
+        video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="extractor.extract")
+        with opened:
+            result = self.vf_run(opened, video.columns)
         if isinstance(result, Exception):
             raise result
-        start = None if segment is None else float(segment.start)
-        end = float(segment.end) if segment is not None and segment.end else None
-        return result.with_name(Video(video, start, end, video_id).named(opened.identity.name), self.name)
+        return result.with_name(video.named(opened.identity.name), self.name)
+
+    def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
+        """Return the features of an open source, or the error. `cells` are the other columns of its row."""
+        (result,) = run_extractors(source, [self])
+        return result
 
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
@@ -544,9 +532,41 @@ def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, 
     return texts
 
 
-def _check_single_input(source: object, *, has_fps: bool) -> None:
+def open_single_video(
+    source: Source | Frames | Video,
+    source_fps: float | None,
+    start_seconds: float | None,
+    end_seconds: float | None,
+    *,
+    caller: str,
+) -> tuple[Video, MediaSource]:
+    """Check the arguments of a function that reads one video, and return that video and its open source."""
+    fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
+    segment = make_segment(start_seconds, end_seconds)
+    name = "array"
+    video_id = columns = None
+    if isinstance(source, Video):
+        if segment is not None and source.segment is not None:
+            raise SettingsError(
+                f"the Video already has a time range ({source.segment.describe()}); "
+                "leave out start_seconds and end_seconds"
+            )
+        segment = segment or source.segment
+        name = source.path
+        video_id = source.id
+        columns = source.columns
+        source = source.source
+    video: Source = as_source(source)
+    _check_single_input(video, caller, has_fps=fps is not None)
+    opened = open_source(video, fps=fps, segment=segment, array_name=name)
+    start = None if segment is None else float(segment.start)
+    end = float(segment.end) if segment is not None and segment.end else None
+    return Video(video, start, end, video_id, columns=columns), opened
+
+
+def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
     """Raise MediaError for a list, or for a folder that is not the frames of one video."""
-    hint = "extractor.extract reads one video; for several, use video_features.extract(videos, feature)"
+    hint = f"{caller} reads one video; for several, use video_features.extract(videos, feature)"
     if isinstance(source, list | tuple | set | dict | Iterator):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}: {hint}")
     if not isinstance(source, str | os.PathLike):

@@ -10,6 +10,7 @@ A model family is a subclass with a name, a dimension, a transform, weights and 
 
         def build_model(self, checkpoint): ...
 
+A `VideoModel` chooses its own frames and outputs.
 For anything else, a family extends `get_stream_fields`, or overrides `get_streams` for several outputs (see `i3d/`).
 """
 
@@ -27,7 +28,9 @@ from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stre
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.stream import UNKNOWN_SHAPE
+from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
+from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
 from ..runtimes.base import Array
 from ..settings import (
@@ -36,6 +39,7 @@ from ..settings import (
     CropSettings,
     FeatureSettings,
     FrameSettings,
+    VideoModelSettings,
     setting,
     unknown_name_message,
 )
@@ -312,6 +316,63 @@ class AudioModel(ModelFamily):
         samples = round(self.window_seconds * self.sample_rate)
         hop = as_fraction(self.hop_seconds or self.window_seconds)
         return AudioWindow(self.sample_rate, Window(size=1, step=1), samples, hop)
+
+
+class VideoModel(ModelFamily):
+    """A model whose own code chooses the frames of each video, and the outputs.
+
+    It needs a `name`, `read` and `compute`. If it has `weights`, its outputs are tied to that checkpoint.
+
+    Attributes:
+        checkpoint: With `weights`, the downloaded and verified file, for `load_model`.
+    """
+
+    Settings: ClassVar[type[Any]] = VideoModelSettings
+    weights: ClassVar[Any] = None
+    checkpoint: Path
+
+    def load_model(self, device: str) -> Any:
+        """Return the `model` of `compute`. It is called once in each worker.
+
+        Args:
+            device: The worker's device, such as "cpu" or "cuda:1".
+        """
+        return None
+
+    @abstractmethod
+    def read(self, video: VideoReader) -> Any:
+        """Return the `inputs` of `compute`. In a run, another thread computes the previous video meanwhile.
+
+        The video is closed afterwards, unless the result is a generator or the video itself.
+        """
+
+    @abstractmethod
+    def compute(self, model: Any, inputs: Any) -> Any:
+        """Compute the outputs of one video, without gradients.
+
+        Returns:
+            An array, a tensor or a dictionary of them, which is saved as one time step, (1, …). If the dictionary has
+            `start_seconds` and `end_seconds` of shape (N,), axis 0 of each array is the time step.
+        """
+
+    def build_model(self, checkpoint: Path) -> NoReturn:
+        """A `VideoModel` has `load_model` instead."""
+        raise NotImplementedError
+
+    @classmethod
+    def build(cls, settings: Any, *, predict: bool) -> Extractor:
+        if inspect.isabstract(cls):
+            missing = " and ".join(f"`{name}`" for name in sorted(cls.__abstractmethods__))
+            hint = "a VideoModel needs `read(self, video)` and `compute(self, model, inputs)`"
+            raise SettingsError(f"{cls.name} lacks {missing}", hints=[hint])
+        return super().build(settings, predict=predict)
+
+    def create_extractor(self) -> Extractor:
+        weights = self.select_checkpoint() if isinstance(self.weights, Weights | Mapping) else None
+        if weights is None and self.settings.weights is not None:
+            hint = "add `weights = Weights(path=…)` to its class, and load `self.checkpoint`"
+            raise SettingsError(Message("{weights}: {} declares no checkpoint to replace", self.name), hints=[hint])
+        return VideoExtractor(feature=self.name, settings=self.settings, streams=[], functions=self, weights=weights)
 
 
 def adapt_legacy_constructor(family: type[ModelFamily]) -> None:

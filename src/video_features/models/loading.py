@@ -19,6 +19,7 @@ from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.shape_inference import infer_shapes
+from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages
@@ -69,7 +70,11 @@ def build_extractors(
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
             extractor = registry.family(feature).build(settings, predict=predict)
-            if isinstance(feature, CustomFeature):
+            if isinstance(extractor, VideoExtractor):  # it has no streams to probe
+                if isinstance(feature, CustomFeature):
+                    extractor = extractor.changed(code_digest=feature.digest, vf_model_file=feature.file)
+                built[name] = extractor
+            elif isinstance(feature, CustomFeature):
                 with feature.ignoring_own_changes():
                     extractor = find_outputs(tie_to_code(extractor, feature))
                 tie_to_results(extractor, feature)

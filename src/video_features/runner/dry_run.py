@@ -13,6 +13,7 @@ from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings, list_outputs
+from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.videos import Task, flatten_tasks
 from ..media import MediaSource, ReadOptions, iter_samples
 from ..messages import Message, to_message
@@ -245,7 +246,7 @@ def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSe
 def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, plan: Plan) -> FileShapes:
     files = {}
     for file in recipe.files:
-        if file.features <= plan.shapes.keys():
+        if all(map(plan.shapes.get, file.features)):
             name = f"{recipe.name}/{file.path.format(video=output_name, crop='N')}"
             path = name if root is None else str(join_location(root, name))
             try:
@@ -279,14 +280,19 @@ def _plan_source(
         name, feature = extractor.name, extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
+            if track.end_seconds and (seconds is None or track.end_seconds > seconds):
+                seconds = track.end_seconds
+            if isinstance(extractor, VideoExtractor):  # only running its code would reveal the frames and shapes
+                sampler.check_start(track.end_seconds)
+                fps = track.describe().fps
+                plan.shapes[name] = {}
+                continue
             segments, per = get_segmentation_settings(extractor.settings)
             segmenting_feature = SEGMENTING_FEATURES.get(segments or "", "")
             segmentation = extractor.create_segmentation(source, segmenting_outputs.get(segmenting_feature))
             samplers = list(map(segmentation.create_sampler, segmentation.segments)) if segmentation else [sampler]
             counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
             count = sum(counts)
-            if track.end_seconds and (seconds is None or track.end_seconds > seconds):
-                seconds = track.end_seconds
             is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
             if extractor.audio is None:
                 fps = track.describe().fps

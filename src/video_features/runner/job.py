@@ -27,6 +27,7 @@ from ..extraction.extractor import has_local_weights
 from ..extraction.stream import list_outputs
 from ..inputs.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
 from ..inputs.similar_files import FileSuggester
+from ..inputs.video_lists import check_distinct_rows
 from ..inputs.videos import (
     ArchiveTasks,
     Task,
@@ -167,6 +168,8 @@ class Job:
             self.videos: Iterable[Video] = _reject_arrays(
                 iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
             )
+            if self._request.uses_columns:
+                self.videos = check_distinct_rows(self.videos)
             if get_label_files(extractors):
                 self.videos, lookahead = tee(self.videos)
                 self._match_labels(lookahead)
@@ -424,7 +427,10 @@ def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
 
 def collect_request_videos(request: Request, folders: Sequence[Location]) -> list[Video]:
     run = request.run
-    videos = collect_videos(request.videos, run.pattern, run.output_path, recursive=run.recursive)
+    inputs = request.videos
+    if request.uses_columns:
+        inputs = check_distinct_rows(iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive))
+    videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
     if run.prune:
         check_folders_have_videos(folders, videos)
     return videos

@@ -13,7 +13,7 @@ from ..models.custom.base import CustomFeature
 from ..models.lookup import Selection, resolve_settings, select_all
 from ..models.registry import family, names
 from ..outputs.formats import normalize_format
-from ..settings import FeatureSettings, RunSettings, unknown_name_message
+from ..settings import FeatureSettings, RunSettings, VideoModelSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import keep_given_settings
@@ -105,6 +105,11 @@ class Request:
 
         features = add_segmenting_features(self.features, self.run.output_path, self.feature_by_name)
         return replace(self, features=features)
+
+    @property
+    def uses_columns(self) -> bool:
+        """Whether a model may read the other cells of a video's row."""
+        return any(isinstance(settings, VideoModelSettings) for settings in self.features.values())
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""

@@ -18,6 +18,7 @@ from ..extraction.batching import Batcher
 from ..extraction.pipeline import FeaturePipeline, feed_pipelines
 from ..extraction.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
+from ..extraction.whole_video.video_extractor import ComputeThread, VideoExtractor, VideoPipeline
 from ..inputs.videos import Task
 from ..media import MediaSource
 from ..media.fingerprint import reads_most_of_file
@@ -41,6 +42,7 @@ from .resume.update_decision import UpdateDecider
 log = logging.getLogger(__name__)
 
 MAX_WAITING_VIDEOS = 64  # videos whose last windows wait for a full batch
+Pipeline = FeaturePipeline | VideoPipeline
 ProgressCallback = Callable[[float, float | None], object]  # seconds decoded, and the duration if it is known
 
 
@@ -131,6 +133,7 @@ class VideoProcessor:
     def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
         self.decider = decider
         self.batches = Batcher(across_videos=run.batch_across_videos)
+        self._compute_thread = ComputeThread()
         self._is_loaded = False
 
     def load(self, device: Device) -> None:
@@ -228,10 +231,11 @@ class VideoProcessor:
             passes.setdefault(key, []).append(extractor)
         first_pass = self._create_pipelines(video, source, passes.get("", []))
         # Some extractors can take the shots as the first pass detects them, which saves their own pass.
-        follower = ShotFollower(source, video.pipelines.get(SHOTS))
+        detector = video.pipelines.get(SHOTS)
+        follower = ShotFollower(source, None if isinstance(detector, VideoPipeline) else detector)
         following = [extractor for extractor in passes.get(SHOTS, []) if extractor.can_follow(follower, source)]
         if following:
-            follower.add(*self._create_pipelines(video, source, following, follower))
+            follower.add(*_select_fed(self._create_pipelines(video, source, following, follower)))
         is_fused = len(following) == len(passes.get(SHOTS, []))
         seconds_by_pass = {key: 0.0 for key in passes if key != SHOTS or not is_fused}
 
@@ -241,8 +245,7 @@ class VideoProcessor:
             on_progress(sum(seconds_by_pass.values()) / len(seconds_by_pass), duration)
 
         video.get_warnings = source.warnings.texts
-        if first_pass:
-            feed_pipelines(source, first_pass, partial(report, ""))
+        _run_pipelines(source, first_pass, partial(report, ""))
         if self.decider.sink.root is not None:
             self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.read_seconds, duration))
         for segments, feature in SEGMENTING_FEATURES.items():
@@ -261,8 +264,7 @@ class VideoProcessor:
                 follower.finish(outcome.features, partial(report, ""))
             remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
             pipelines = self._create_pipelines(video, source, remaining, outcome.features)
-            if pipelines:
-                feed_pipelines(source, pipelines, partial(report, feature))
+            _run_pipelines(source, pipelines, partial(report, feature))
 
     def _hash_if_mostly_read(
         self,
@@ -291,7 +293,7 @@ class VideoProcessor:
         source: MediaSource,
         extractors: Sequence[Extractor],
         shots: Features | ShotFollower | None = None,
-    ) -> list[FeaturePipeline]:
+    ) -> list[Pipeline]:
         """Give each extractor a pipeline in `video`, and return them. An extractor that cannot start fails."""
         pipelines = []
         for extractor in extractors:
@@ -299,11 +301,29 @@ class VideoProcessor:
             staging = self.decider.sink.stage(video.task.name, self.decider.provenance[name], extractor.extras)
             video.staging[name] = staging
             try:
-                video.pipelines[name] = extractor.create_pipeline(source, staging, self.batches, shots)
+                if isinstance(extractor, VideoExtractor):
+                    cells = video.task.video.columns
+                    video.pipelines[name] = VideoPipeline(extractor, source, cells, shots, self._compute_thread)
+                else:
+                    video.pipelines[name] = extractor.create_pipeline(source, staging, self.batches, shots)
                 pipelines.append(video.pipelines[name])
             except MediaError as error:  # the segment table does not list this video
                 video.fail([extractor], error)
         return pipelines
+
+
+def _select_fed(pipelines: Sequence[Pipeline]) -> list[FeaturePipeline]:
+    return [pipeline for pipeline in pipelines if not isinstance(pipeline, VideoPipeline)]
+
+
+def _run_pipelines(source: MediaSource, pipelines: Sequence[Pipeline], on_progress: Callable[[float], object]) -> None:
+    """Decode the source once for the pipelines that are fed, and then let each `VideoModel` read it."""
+    fed = _select_fed(pipelines)
+    if fed:
+        feed_pipelines(source, fed, on_progress)
+    for pipeline in pipelines:
+        if isinstance(pipeline, VideoPipeline):
+            pipeline.read(on_progress)
 
 
 class VideoInProgress:
@@ -318,7 +338,7 @@ class VideoInProgress:
     def __init__(self, task: Task, decider: UpdateDecider) -> None:
         self.task = task
         self.outcomes: dict[str, Outcome] = {}
-        self.pipelines: dict[str, FeaturePipeline] = {}
+        self.pipelines: dict[str, Pipeline] = {}
         self.staging: dict[str, Staging] = {}
         self.read_seconds = 0.0
         self.get_warnings: Callable[[], tuple[str, ...]] = tuple

@@ -4,6 +4,7 @@ from ..errors import SettingsError
 from .feature_settings import AudioSettings, FeatureSettings, check_positive, setting
 from .run_settings import RunSettings
 from .validation import Bounds, check_known, check_tail, unknown_name_message
+from .video_model_settings import VideoModelSettings
 from .visual_settings import (
     ClipSettings,
     CropSettings,
@@ -25,6 +26,7 @@ __all__ = [
     "RunSettings",
     "SettingsError",
     "SizeSettings",
+    "VideoModelSettings",
     "VisualSettings",
     "check_covers",
     "check_known",

@@ -7,6 +7,7 @@ from dataclasses import fields
 
 from ...extraction import Extractor
 from ...extraction.stream import count_embeddings, list_outputs
+from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...messages import Message, Setting
 from ...results import Features
 from .video_probe import VideoProbe
@@ -20,6 +21,8 @@ VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_to
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     extractor = probe.extractor
+    if isinstance(extractor, VideoExtractor):  # its arrays may have any shape
+        return None
     for stream in list_outputs(extractor.streams):
         if stream.key not in stored.values:
             return f"there is no {stream.key}"
@@ -40,6 +43,8 @@ def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
 
 def find_unverifiable_setting(extractor: Extractor) -> str | None:
     """Describe a setting of the run that cannot be confirmed from the arrays alone, or return None."""
+    if isinstance(extractor, VideoExtractor):
+        return "it is unknown which code has computed them"
     if extractor.predicts:
         return "they have no predictions"
     for field in fields(extractor.settings):

@@ -1,0 +1,344 @@
+"""`VideoReader`: the frames of an open source by index or by time, and its audio.
+
+With a time range, indices count from its first frame, whereas times remain those of the file:
+
+    frame of the file    0     1     2     3     4     5
+    time range                     [0.08           )0.2
+    index                            0     1     2
+    frame_seconds                    0.08  0.12  0.16
+"""
+
+from __future__ import annotations
+
+import operator
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from fractions import Fraction
+from functools import cached_property
+from typing import Any, SupportsFloat, SupportsIndex
+
+import numpy as np
+import numpy.typing as npt
+
+from ..errors import MediaError, NotApplicableError, pluralize
+from ..messages import Hint, either
+from .source import RGB, Frame, FrameTrack, MediaSource, ReadOptions, Track, iter_samples
+from .timeline.frame_ranges import FrameRange
+from .timeline.segments import Segment, format_seconds
+from .timestamps import MIN_AUDIO_GAP_SECONDS, FrameTimes
+
+FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
+SAMPLE_BYTES = 4
+
+
+class VideoReader:
+    """An open video, or a time range of it. `open_video` returns one, and `VideoModel.read` gets one.
+
+    Frames are RGB, as displayed. Indices count from the first frame of the time range, and seconds from the start of
+    the file. Iterating yields each frame, uint8 (H, W, 3), in constant memory. Use a reader in one thread at a time.
+
+    Attributes:
+        columns: The other cells of the video's row in its list, by column name. Those of CSV and .xlsx are strings.
+    """
+
+    def __init__(
+        self,
+        source: MediaSource,
+        options: ReadOptions,
+        *,
+        segment: Segment | None,
+        columns: Mapping[str, Any],
+        max_bytes: int,
+        channels: str = "mean",
+        owns_source: bool = False,
+        on_sample: Callable[[Track, Any], object] = lambda track, sample: None,
+    ) -> None:
+        self.columns = columns
+        self._source = source
+        self._options = options
+        self._segment = segment or Segment()
+        self._max_bytes = max_bytes
+        self._channels = channels
+        self._owns_source = owns_source
+        self._on_sample = on_sample
+        self._iteration: Generator[RGB, None, None] | None = None
+        self._is_closed = False
+
+    def __enter__(self) -> VideoReader:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the video. The frames that it has returned remain valid."""
+        self._end_iteration()
+        if self._owns_source and not self._is_closed:
+            self._source.warnings.finish()
+            self._source.__exit__(None, None, None)
+        self._is_closed = True
+
+    @property
+    def num_frames(self) -> int:
+        """The exact number of frames, whatever the header declares."""
+        return len(self._indices)
+
+    @cached_property
+    def fps(self) -> float:
+        """The average frame rate of the file."""
+        _ = self._times  # corrects the rate of a wrong header
+        return float(self._track.fps)
+
+    @property
+    def start_seconds(self) -> float:
+        """When the first frame appears or, in a file without video, when the audio starts."""
+        start, _ = self._extent
+        return float(start)
+
+    @property
+    def duration_seconds(self) -> float:
+        """The time from `start_seconds` to the end of the last frame, or of the time range if that comes first."""
+        start, end = self._extent
+        return float(end - start)
+
+    @cached_property
+    def frame_seconds(self) -> npt.NDArray[np.float64]:
+        """The presentation time of each frame, float64 (num_frames,). Read-only."""
+        seconds = np.array([float(self._times.starts[index]) for index in self._indices])
+        seconds.flags.writeable = False
+        return seconds
+
+    def __len__(self) -> int:
+        return self.num_frames
+
+    def __iter__(self) -> Iterator[RGB]:
+        self._end_iteration()  # two decoders cannot take turns on one remote file
+        self._iteration = iteration = self._decode(self._indices)
+        for rgb in iteration:
+            yield rgb.copy()  # it may be the caller's own array, or read-only
+            self._check_open()
+            if self._iteration is not iteration:
+                raise RuntimeError("another iteration over this video has begun; use itertools.tee or pairwise")
+
+    def get_frames_at(self, indices: Iterable[SupportsIndex]) -> RGB:
+        """Decode frames by index. One call for many frames is much faster than many calls.
+
+        Args:
+            indices: In any order, and with repeats. Negative ones count from the end.
+
+        Returns:
+            uint8 (N, H, W, 3), identical to the frames of sequential decoding.
+
+        Raises:
+            IndexError: There is no such frame.
+            MediaError: A frame cannot be decoded, or the result would exceed the memory limit.
+        """
+        requested = [self._to_file_index(index) for index in indices]
+        if not requested:
+            return self.get_frames_at([0])[:0]
+        rows_by_index = defaultdict[int, list[int]](list)
+        for row, index in enumerate(requested):
+            rows_by_index[index].append(row)
+        wanted = sorted(rows_by_index)
+        what = pluralize(len(requested), "frame")
+        self._check_memory(what, len(requested) * self._count_declared_frame_bytes())
+        frames = None
+        with closing(self._decode(wanted)) as decoded:
+            for index, rgb in zip(wanted, decoded, strict=True):
+                if frames is None:
+                    self._check_memory(what, len(requested) * rgb.nbytes)
+                    frames = np.empty((len(requested), *rgb.shape), np.uint8)
+                if rgb.shape != frames.shape[1:]:
+                    raise MediaError(
+                        f"{self._source.location}: the frames differ in shape: {frames.shape[1:]} and {rgb.shape}",
+                        hints=["iterate over the video, and resize each frame"],
+                    )
+                for row in rows_by_index[index]:
+                    frames[row] = rgb
+        assert frames is not None
+        return frames
+
+    def get_frames_played_at(self, seconds: Iterable[SupportsFloat]) -> RGB:
+        """Decode the frames that are displayed at these times. See `get_frames_at`.
+
+        Raises:
+            IndexError: A time lies outside the video or its time range. The end itself is outside.
+        """
+        times = np.array([float(time) for time in seconds])
+        start = min(float(self._segment.start), self.frame_seconds[0])
+        end = float(self._extent[1])
+        for time in times:
+            if not start - FLOAT_ERROR_SECONDS <= time < end:
+                raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
+        following = np.searchsorted(self.frame_seconds, times + FLOAT_ERROR_SECONDS, side="right")
+        return self.get_frames_at(np.maximum(following - 1, 0))  # the first frame may appear a little late
+
+    def get_audio(self, sample_rate: int) -> npt.NDArray[np.float32]:
+        """Decode the audio of the video or its time range. Audio that starts late is preceded by silence.
+
+        Args:
+            sample_rate: The rate to resample to, in Hz.
+
+        Returns:
+            Mono samples, float32 (n,), with full scale at ±1.
+
+        Raises:
+            MediaError: There is no audio, it cannot be decoded, or it would exceed the memory limit.
+        """
+        from .audio.downmix import Downmixer  # these import FFmpeg and soxr
+        from .audio.resampling import MonoResampler
+
+        self._check_open()
+        rate = operator.index(sample_rate)
+        if rate <= 0:
+            raise ValueError(f"sample_rate must be positive, got {rate}")
+        segment = self._segment
+        track = self._source.sound_track(self._options)
+        start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
+        self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * rate) * SAMPLE_BYTES)
+        resampler = MonoResampler(rate, Downmixer(track, self._channels, in_16_bits=False))
+        origin: Fraction | None = None  # the time of the first sample
+
+        def iter_blocks() -> Iterator[npt.NDArray[np.float32]]:
+            nonlocal origin
+            for chunk in iter_samples(self._source, track):
+                self._on_sample(track, chunk)
+                if origin is None:
+                    origin = chunk.seconds
+                    if origin >= MIN_AUDIO_GAP_SECONDS:
+                        origin = Fraction(0)
+                        yield np.zeros(round(chunk.seconds * rate), np.float32)
+                yield resampler.push(chunk)
+            yield resampler.finish()
+
+        parts = [np.empty(0, np.float32)]
+        count = 0
+        for block in iter_blocks():
+            assert origin is not None
+            within = segment.select_ticks(range(count, count + len(block)), rate, origin)
+            if within:
+                parts.append(block[within.start - count : within.stop - count])
+            count += len(block)
+            if segment.ends_by(origin + Fraction(count, rate)):
+                break
+        return np.concatenate(parts)
+
+    @property
+    def _track(self) -> FrameTrack:
+        self._check_open()
+        return self._source.frame_track(self._options)
+
+    @cached_property
+    def _times(self) -> FrameTimes:
+        from .seeking.packet_index import get_exact_frame_times  # these import FFmpeg
+        from .video.video_track import VideoFileTrack
+
+        if isinstance(self._track, VideoFileTrack):
+            return get_exact_frame_times(self._track)
+        return self._source.read_frame_times(self._options)
+
+    @cached_property
+    def _indices(self) -> range:
+        """The frames of the file that lie in the time range."""
+        times = self._times
+        indices = FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
+        if not indices:
+            raise self._explain_empty_range("video", times.starts[0], times.end)
+        return indices
+
+    @cached_property
+    def _extent(self) -> tuple[Fraction, Fraction]:
+        try:
+            indices = self._indices
+        except NotApplicableError:
+            audio = self._source.sound_track(self._options)
+            end = audio.start_seconds + audio.duration()
+            if self._segment.start >= end:
+                raise self._explain_empty_range("audio", audio.start_seconds, end) from None
+            return self._segment.overlap(audio.start_seconds, end)
+        return self._segment.overlap(self._times.start_of(indices.start), self._times.start_of(indices.stop))
+
+    def _explain_empty_range(self, media_type: str, start: Fraction, end: Fraction) -> MediaError:
+        return MediaError(
+            f"{self._source.location}: there is no {media_type} {self._segment.describe()}: "
+            f"it lasts from {format_seconds(start)} to {format_seconds(end)}"
+        )
+
+    def _to_file_index(self, index: SupportsIndex) -> int:
+        if isinstance(index, bool) or "bool" in str(getattr(index, "dtype", "")):
+            raise TypeError("expected frame indices, got booleans; convert a mask with np.flatnonzero")
+        number = operator.index(index)
+        if not -self.num_frames <= number < self.num_frames:
+            raise IndexError(f"no frame {number}: this video has {pluralize(self.num_frames, 'frame')}")
+        return self._indices[number]
+
+    def _decode(self, wanted: Sequence[int]) -> Generator[RGB, None, None]:
+        """Yield the frames of the file with these ascending indices. Each is recognized by its presentation time."""
+        track, starts = self._track, self._times.starts
+
+        def is_wanted(start: Fraction, end: Fraction) -> bool:
+            position = bisect_left(wanted, start, key=starts.__getitem__)
+            return position < len(wanted) and starts[wanted[position]] < end
+
+        has_packet_times = self._times.keyframes is not None
+        wants = is_wanted if has_packet_times and len(wanted) < len(starts) else None
+        frames = self._number_frames(self._source.samples([track], wants))
+        with closing(frames):
+            covered = range(0)
+            for index in wanted:
+                while index >= covered.stop:
+                    covered, frame = next(frames)
+                    self._on_sample(track, frame)
+                if index not in covered:
+                    raise self._explain_missing_frame(starts[index])
+                yield frame.rgb
+
+    def _number_frames(self, samples: Iterable[tuple[Track, Any]]) -> Generator[tuple[range, Frame], None, None]:
+        """Yield each frame with the indices that it stands for. Raises MediaError when asked for more."""
+        times = self._times
+        index = 0
+        for _, frame in samples:
+            if isinstance(frame, MediaError):
+                raise frame
+            if times.start_of(index) != frame.seconds:  # frames were skipped
+                index = bisect_left(times.starts, frame.seconds, lo=index)
+            if times.start_of(index) != frame.seconds:
+                raise self._explain_missing_frame(frame.seconds)
+            stop = index + 1
+            if self._options.damaged == "drop":  # a frame also takes the place of the damaged ones after it
+                stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
+            yield range(index, stop), frame
+            index = stop
+        raise self._explain_missing_frame(times.start_of(index))
+
+    def _explain_missing_frame(self, seconds: Fraction) -> MediaError:
+        return MediaError(
+            f"{self._source.location}: the decoded frames do not match the packets at {format_seconds(seconds)}",
+            hints=["is the file damaged?"],
+        )
+
+    def _count_declared_frame_bytes(self) -> int:
+        """Return 0 if only the first frame reveals the size: that of images, or of a crop."""
+        stream = getattr(self._track, "stream", None)
+        if stream is None or self._options.container_crop:
+            return 0
+        return int(3 * stream.codec_context.width * stream.codec_context.height)
+
+    def _check_memory(self, what: str, num_bytes: int) -> None:
+        if num_bytes > self._max_bytes:
+            raise MediaError(
+                f"{self._source.location}: {what} would take {num_bytes / 1e6:,.1f} MB, "
+                f"and the memory limit is {self._max_bytes / 1e6:,.1f} MB",
+                hints=[either("read less at a time", Hint("raise {memory_limit}"))],
+            )
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ValueError("the video is closed; use it within its `with` block, or within `read`")
+
+    def _end_iteration(self) -> None:
+        if self._iteration is not None:
+            self._iteration.close()
+            self._iteration = None

@@ -1,0 +1,30 @@
+"""The settings of a `VideoModel`: how videos are decoded, and how values are stored. Its code decides the rest."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Literal
+
+from .feature_settings import AudioSettings, processing_setting, setting
+from .visual_settings import VisualSettings
+
+SUPPORTED_SETTINGS = (
+    *("weights", "runtime", "dtype", "segments", "audio_stream", "channels", "video_stream", "decoder", "damaged"),
+    *("colours", "square_pixels", "deinterlace", "tone_map", "bit_depth", "background", "container_crop", "box"),
+)
+_INHERITED = (*fields(VisualSettings), *fields(AudioSettings))
+_UNSUPPORTED = [field.name for field in _INHERITED if field.name not in SUPPORTED_SETTINGS]
+
+
+@dataclass(frozen=True, kw_only=True)
+class VideoModelSettings(VisualSettings, AudioSettings, without=_UNSUPPORTED):
+    """Settings of a `VideoModel`. Derive from it to add your own."""
+
+    runtime: Literal["auto", "torch"] = setting(
+        "auto", "With either value, the model's code runs as it is written.", changes_values=False
+    )
+    colours: Literal["bt601", "tagged"] = processing_setting(
+        "tagged",
+        "Matrix for YUV to RGB conversion: tagged, the one declared in the file, or bt601 for every video.",
+        is_recorded_by_default=True,
+    )
