@@ -4,6 +4,7 @@
     B
     A again    the same values, unless the model samples or keeps a state
     A and B    the same values as alone, unless the inputs of a batch affect each other
+    B first    with a user's model as it was before A: the same values, unless it remembers its first input
 
 If the settings select submodules, up to three passes before these locate them: see `layers/tracing.py`.
 """
@@ -21,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, VideoFeaturesError, format_exception
 from ..media import RGB
 from ..messages import Hint, to_message
@@ -286,6 +288,7 @@ class ModelProbe:
             sizes = [math.prod(shape) for shape in details.get("parts", {}).values()]
             return np.split(features, np.cumsum(sizes)[:-1], axis=1) if sizes else [features]
 
+        restore_attributes = _save_attributes(model)
         first, second, first_again = (self._compute_features(model, make_batch(index)) for index in (0, 1, 0))
         if first.ndim < 2 or len(first) != 1:
             raise SettingsError(
@@ -300,11 +303,33 @@ class ModelProbe:
             is_batch_independent = False
         samples = [_project(np.append(*pair)) for pair in zip(split(first), split(second), strict=True)]
         is_deterministic = all(map(_agree, split(first_again), split(first)))
+        details = dict(details)  # it may be one of the attributes
+        if is_deterministic and self.stream.vf_model_slot.is_custom:
+            with log_and_ignore(Exception, log, "Cannot reset %s", self.stream.model):
+                restore_attributes()
+                is_deterministic = _agree(self._compute_features(model, make_batch(1)), second)
         return ProbeResult(first.shape[1:], samples, is_deterministic, is_batch_independent, details, hardware)
 
     def _compute_features(self, model: nn.Module, batch: Any) -> Array:
         features, _ = model(batch)
         return np.array(features.float().numpy(force=True))  # a copy: the model may write to it again
+
+
+def _save_attributes(model: nn.Module) -> Callable[[], None]:
+    """Return a function that undoes later assignments to attributes, and to the dictionaries and lists among them."""
+    values = [value for module in model.modules() for value in (vars(module), *vars(module).values())]
+    dictionaries = [(value, dict(value)) for value in values if isinstance(value, dict)]
+    lists = [(value, list(value)) for value in values if isinstance(value, list)]
+
+    def restore() -> None:
+        for dictionary, entries in dictionaries:
+            for key in dictionary.keys() - entries.keys():
+                del dictionary[key]
+            dictionary.update(entries)
+        for items, saved in lists:
+            items[:] = saved
+
+    return restore
 
 
 def _agree(actual: Array, expected: Array) -> bool:
