@@ -49,7 +49,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
 
 
 def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings without `frame_step`, `every` and the like, for an input that does not change over time."""
+    """Return the settings without those that select a part of a video, such as `every` or `box`, for an image."""
     cls = family(feature).Settings
-    dropped = [name for name in list_settings(Group.FRAMES, Group.STEPS) if is_shared(cls, name)]
+    dropped = [name for name in list_settings(Group.FRAMES, Group.STEPS, Group.REGION) if is_shared(cls, name)]
     return {name: value for name, value in settings.items() if name not in dropped}

@@ -26,6 +26,7 @@ GROUPS: dict[str, list[str | Group]] = {
         Group.CLIPS,
         "hop_seconds",
         Group.SEGMENTS,
+        Group.REGION,
         Group.SIZE,
         Group.PIXELS,
         "side_size resize_to_smaller_edge preprocessing",

@@ -47,7 +47,7 @@ from .batching import Batcher
 from .device_check import find_device_fault
 from .fast_mode import FastChoices
 from .input_choices import (
-    apply_normalization,
+    apply_pixel_settings,
     check_input_choices,
 )
 from .pipeline import FeaturePipeline, feed_pipelines
@@ -154,7 +154,7 @@ class Extractor:
         self.name = self.name or self.feature
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
-        self.streams = apply_normalization(self.feature, self.settings, self.streams)
+        self.streams = apply_pixel_settings(self.feature, self.settings, self.streams)
         self.__check_settings()
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:

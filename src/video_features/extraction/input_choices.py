@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import importlib.util
 from collections.abc import Sequence
 from typing import NoReturn
 
-from ..errors import SettingsError
+import numpy as np
+
+from ..errors import MediaError, SettingsError, missing_extra_message
+from ..media import ReadOptions
 from ..messages import Hint, Message, Setting
 from ..settings import ClipSettings, FeatureSettings, FrameSettings
 from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, get_shared, is_set, list_settings
-from .preprocessing.image_transform import ImageTransform
+from .preprocessing.image_transform import ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams
+
+NOISE_SHAPE = (131, 173, 3)  # of a test frame: a size that no model keeps
 
 
 def takes_clips(settings: FeatureSettings, streams: Sequence[Stream]) -> bool:
@@ -26,32 +32,57 @@ def _has_windows(streams: Sequence[Stream]) -> bool:
     return any(stream.window.size > 1 or stream.window.step > 1 for stream in flatten_streams(streams))
 
 
-def apply_normalization(feature: str, settings: FeatureSettings, streams: Sequence[Stream]) -> Sequence[Stream]:
-    """Return the streams with the user's `mean` and `std`. Raises SettingsError if none of them can take these."""
+def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Sequence[Stream]) -> Sequence[Stream]:
+    """Return the streams with the user's `mean`, `std` and `interpolation`. Raises SettingsError if they cannot."""
+    transforms = [stream.preprocess for stream in flatten_streams(streams) if stream.over is None]
     mean, std = get_shared(settings, "mean"), get_shared(settings, "std")
-    if mean is None and std is None:
+    interpolation = get_shared(settings, "interpolation")
+    if not (mean or std or interpolation):
         return streams
-    if not any(map(_get_normalizing_transform, flatten_streams(streams))):
+    if (mean or std) and not any(map(_normalizes, transforms)):
         setting = Setting("std" if mean is None else "mean")
         cause = Message("{}: the normalization of {} is part of its own code, and cannot be changed", setting, feature)
         raise SettingsError(cause, hints=[Hint("remove {}", setting)])
+    if interpolation:
+        _check_interpolation(feature, interpolation, transforms)
 
     def apply(stream: Stream) -> Stream:
         if stream.over is not None:
             return stream.changed(over=apply(stream.over))
-        transform = _get_normalizing_transform(stream)
-        if transform is None:
+        transform = stream.preprocess
+        if not isinstance(transform, ImageTransform):
             return stream
-        return stream.changed(preprocess=transform.with_normalization(mean, std))
+        if (mean or std) and _normalizes(transform):
+            transform = transform.with_normalization(mean, std)
+        if interpolation:
+            transform = with_interpolation(transform, interpolation)
+        return stream.changed(preprocess=transform)
 
     return [apply(stream) for stream in streams]
 
 
-def _get_normalizing_transform(stream: Stream) -> ImageTransform | None:
-    transform = stream.preprocess
-    if stream.over is None and isinstance(transform, ImageTransform) and not transform.keeps_levels:
-        return transform
-    return None
+def _normalizes(transform: object) -> bool:
+    return isinstance(transform, ImageTransform) and not transform.keeps_levels
+
+
+def _check_interpolation(feature: str, interpolation: str, transforms: Sequence[object]) -> None:
+    if interpolation.startswith("opencv") and importlib.util.find_spec("cv2") is None:
+        raise SettingsError(missing_extra_message(Setting("interpolation", interpolation), "quality"))
+    for transform in transforms:
+        if not isinstance(transform, ImageTransform):
+            _refuse("interpolation", feature, "its preprocessing is part of its own code")
+        if not _depends_on_filter(transform):
+            _refuse("interpolation", feature, "with these settings, it does not resize frames with a given filter")
+
+
+def _depends_on_filter(transform: ImageTransform) -> bool:
+    """Compare two filters on noise, since a subclass may resize in its own way."""
+    rgb = np.random.default_rng(0).integers(0, 256, NOISE_SHAPE, np.uint8)
+    try:
+        first, second = (with_interpolation(transform, name)(rgb) for name in ("nearest", "bicubic"))
+    except MediaError:  # the model needs another aspect ratio
+        return bool(transform.resize)
+    return not np.array_equal(first, second)
 
 
 def check_input_choices(
@@ -65,10 +96,12 @@ def check_input_choices(
     has_clips = has_frames and (has_audio or takes_clips(settings, streams))
     if choices.frame_step is not None and has_audio:
         _refuse("frame_step", feature, "its audio needs a fixed frame rate")
-    if is_set(settings, "pad_to_square") and not has_frames:
-        _refuse("pad_to_square", feature, "it takes no frames")
-    if choices.sampling != "middle" and not has_frames:
-        _refuse("sampling", feature, "it takes no frames")
+    for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
+        if is_set(settings, name) and not has_frames:
+            _refuse(name, feature, "it takes no frames")
+    for name in ("box", "interpolation"):
+        if is_set(settings, name) and ReadOptions.of(settings).shorter_side is not None:
+            _refuse(name, feature, Message("with this {preprocessing}, FFmpeg resizes the frames while decoding"))
     if choices.sampling == "linspace" and has_audio:
         _refuse("sampling", feature, "its audio needs a fixed frame rate")
     check_conflicts(settings, has_clips=has_clips)

@@ -294,7 +294,7 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     if feature == SHOTS and recorded:
         recorded.setdefault("decoder", "cpu")  # the default is not recorded
     if feature == SHOTS and isinstance(consumer, VisualSettings):
-        names = sorted(list_settings(Group.RENDERING))
+        names = sorted(list_settings(Group.RENDERING, Group.REGION))
         rendering = {name: get_shared(consumer, name) for name in names}
         ignored = [name for name, value in rendering.items() if value and name not in recorded]
         if not recorded:  # new shots are detected in the same frames

@@ -12,10 +12,12 @@ from .._utils.hints import make_plain
 from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
+from ..extraction.sampling.base import Sampler
+from ..extraction.sampling.visual_sampler import VisualSampler
 from ..extraction.stream import check_min_length, count_embeddings, list_outputs
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.videos import Task, flatten_tasks
-from ..media import MediaSource, ReadOptions, iter_samples
+from ..media import Frame, MediaSource, Track, iter_samples
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
@@ -24,7 +26,7 @@ from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
-from ..settings.shared import get_shared, is_set
+from ..settings.shared import is_set
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
@@ -268,10 +270,14 @@ def _plan_source(
     """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
 
     @cache
-    def frame_size(options: ReadOptions, is_padded: bool) -> tuple[int, int]:
-        height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
-        side = max(height, width)
-        return (side, side) if is_padded else (height, width)
+    def read_first_frame(track: Track) -> Frame:
+        frame: Frame = next(iter_samples(source, track))
+        return frame
+
+    def frame_size(sampler: Sampler) -> tuple[int, int]:
+        assert isinstance(sampler, VisualSampler)
+        height, width, _ = sampler.reframe(read_first_frame(sampler.track)).rgb.shape
+        return height, width
 
     seconds = fps = None
     is_estimate = False
@@ -303,8 +309,9 @@ def _plan_source(
                 sampler.check_start(track.end_seconds)
             if counts:  # a video without speech has no sentences
                 check_min_length(name, extractor.streams, sampler, max(counts))
-            is_padded = get_shared(extractor.settings, "pad_to_square")
-            size = partial(frame_size, ReadOptions.of(extractor.settings), is_padded)
+            size = partial(frame_size, sampler)
+            if isinstance(sampler, VisualSampler) and is_set(extractor.settings, "box"):
+                size()  # fails if the box does not fit
             steps_per_segment = list(map(partial(count_embeddings, extractor.streams), samplers, counts))
             if feature in segmenting_outputs:
                 steps = len(segmenting_outputs[feature])

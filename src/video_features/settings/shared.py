@@ -27,6 +27,7 @@ class Group(Enum):
     STEPS = auto()
     CLIPS = auto()
     SEGMENTS = auto()
+    REGION = auto()  # of the frame
     SIZE = auto()
     PIXELS = auto()  # what happens to a sampled frame
     RENDERING = auto()  # how a frame looks, also to the shot detector

@@ -25,6 +25,29 @@ MAX_SMALL_CLIP_FRAMES = 64
 DEFAULT_MIN_GAP_SECONDS = 1.0
 DEFAULT_MAX_GAP_SECONDS = 10.0
 
+Interpolation = Literal[
+    "nearest",
+    "bilinear",
+    "bicubic",
+    "lanczos",
+    "box",
+    "hamming",
+    "torch-nearest",
+    "torch-nearest-exact",
+    "torch-bilinear",
+    "torch-bicubic",
+    "torch-area",
+    "torch-bilinear-antialias",
+    "torch-bicubic-antialias",
+    "torchvision-bilinear",
+    "torchvision-bicubic",
+    "opencv-nearest",
+    "opencv-linear",
+    "opencv-cubic",
+    "opencv-area",
+    "opencv-lanczos4",
+]
+
 
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -68,6 +91,19 @@ class VisualSettings(FeatureSettings):
         "Standard deviation to divide the pixels by: one number, or one per channel.  [default: the model's]",
         group=Group.PIXELS,
         metavar="R,G,B",
+    )
+    interpolation: Interpolation | None = processing_setting(
+        None,
+        "Resize filter. Pillow's: nearest, bilinear, bicubic, lanczos, box or hamming. Other libraries have a prefix, "
+        "as in torch-bilinear (F.interpolate), torchvision-bicubic or opencv-area.  [default: the model's]",
+        group=Group.PIXELS,
+        metavar="FILTER",
+    )
+    box: tuple[int, ...] | None = processing_setting(
+        None,
+        "Use only this region of the displayed frame: its left edge, top edge, width and height, in pixels.",
+        group=Group.REGION,
+        metavar="X,Y,W,H",
     )
     video_stream: str | None = setting(
         None,
@@ -148,6 +184,8 @@ class VisualSettings(FeatureSettings):
         check_stream_selector(self, "video_stream")
         if is_shared(self, "background") and self.background is not None:
             check_background(self.background)
+        if is_set(self, "box"):
+            _check_box(get_shared(self, "box"))
         for name in ("mean", "std"):
             if is_set(self, name):
                 object.__setattr__(self, name, _to_channel_values(name, getattr(self, name)))
@@ -170,6 +208,12 @@ def _to_channel_values(name: str, values: tuple[float, ...]) -> tuple[float, ...
         cause = Message("{} is for pixels from 0 to 1, got {}", Setting(name), short_repr(values))
         raise SettingsError(cause, hints=["divide the values by 255"])
     return values * 3 if len(values) == 1 else values
+
+
+def _check_box(box: tuple[int, ...]) -> None:
+    if len(box) != 4 or min(box[:2]) < 0 or min(box[2:]) < 1:
+        expected = "X,Y,W,H in pixels, with X and Y from 0 and W and H from 1"
+        raise SettingsError(Message("{box} must be {}, got {}", expected, short_repr(box)))
 
 
 def check_background(color: str) -> None:

@@ -133,6 +133,8 @@ def _batch_key(image: YuvPlanes | RGB) -> object:
 @lru_cache(maxsize=64)
 def matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
     """Whether the device reproduces the CPU's results bit for bit, as tested once on a few random images."""
+    if transform.backend == "opencv":
+        return False
     side = min(transform.resize, default=128) + 30
     # A wide and a tall image to shrink, which cover both of PIL's axis orders, and a tiny one to enlarge.
     for height, width in ((side, 2 * side + 1), (5 * side // 2, side), (20, 31)):

@@ -19,6 +19,8 @@ from .array_ops import Size, center_offset, channels_first, crop_region, get_arr
 from .resizing import ResizeBackend, resize_region
 
 UINT8_LEVELS = 256
+# By the prefix of the setting `interpolation`. Pillow's filters have none.
+BACKENDS: dict[str, ResizeBackend] = {"torch": "pytorch-float", "torchvision": "pytorch", "opencv": "opencv"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,8 +33,9 @@ class ImageTransform:
         resize: (height, width), or (side,) for the shorter side. Empty keeps the size.
         longest: If set, keeps the aspect ratio as timm's `ResizeKeepRatio` does: 1 fits the longer side to `resize`,
             0 the shorter side, and other values interpolate. With (side,), 1 selects the longer side.
-        interpolation: The name of an antialiased filter, or "" for PyTorch's bilinear without antialiasing.
-        backend: The library whose antialiased filter to reproduce: "pil", or "pytorch" as on uint8 tensors.
+        interpolation: The name of a filter of `backend`, or "" for PyTorch's bilinear without antialiasing.
+        backend: The library whose filter to reproduce: "pil", "pytorch" (antialiased, as on uint8 tensors),
+            "pytorch-float" (the modes of `interpolate`) or "opencv" (only on the CPU).
         rounds_levels: Round the output of PyTorch's bilinear to integers, as PIL does.
         crop: The (height, width) of the center crop. Empty keeps the full image.
         rounds_centre_down: Round a crop offset of 1.5 down to 1, instead of to the even 2.
@@ -169,6 +172,9 @@ class ImageTransform:
         pixels = resize_region(
             images, size, start, region, interpolation=self.interpolation, backend=self.backend, scale=scale
         )
+        if self.backend == "pytorch-float" and self.keeps_levels:
+            levels = pixels.round().clip(0, 255)
+            return levels.astype(np.uint8) if isinstance(levels, np.ndarray) else levels.byte()
         return pixels.round() if self.rounds_levels else pixels
 
     def _crop(self, images: Any) -> Any:
@@ -192,6 +198,15 @@ class ImageTransform:
             images = canvas
         crops = take_crops(images, (height, width), self.crops, self.centre)
         return crops if self.crops == 1 else library.moveaxis(crops, 0, -4)
+
+
+def with_interpolation(transform: ImageTransform, interpolation: str) -> ImageTransform:
+    """Return a copy with the filter that a value of the setting `interpolation` names."""
+    prefix, _, name = interpolation.partition("-")
+    backend = BACKENDS.get(prefix, "pil")
+    if backend == "pytorch-float":  # a lookup table needs whole levels
+        transform = transform.with_normalization(None, None)
+    return replace(transform, interpolation=name or interpolation, backend=backend, rounds_levels=False)
 
 
 def normalize_pixels(pixels: Any, mean: tuple[float, ...], std: tuple[float, ...]) -> Any:

@@ -7,6 +7,9 @@ Each output pixel along an axis is a weighted sum of source pixels, its taps:
 
 For antialiasing, both libraries use the same filters in fixed-point arithmetic. PIL's weights have 22 fractional bits,
 and PyTorch's as many as fit in an int16, so their results differ by a pixel value here and there.
+
+PyTorch's filters on floats agree up to the rounding of float32. OpenCV is called instead, as its results depend on
+the build.
 """
 
 from __future__ import annotations
@@ -21,12 +24,13 @@ import numpy as np
 import numpy.typing as npt
 import PIL.Image
 
+from ...runtimes.thread_pools import single_threaded_opencv
 from .array_ops import Size, channels_first, crop_region, get_array_module
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-ResizeBackend = Literal["pil", "pytorch"]
+ResizeBackend = Literal["pil", "pytorch", "pytorch-float", "opencv"]
 Floats = npt.NDArray[np.float64]
 
 WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the most that PyTorch's have
@@ -62,15 +66,17 @@ def resize_region(
     """Resize images (…, H, W) to `size`, but compute only the `region` whose top left corner is `start`.
 
     Args:
-        interpolation: An antialiased filter (uint8 → uint8), or "" for PyTorch's bilinear without antialiasing
-            (→ float32).
-        backend: The library whose antialiased filter to reproduce.
+        interpolation: A filter of `backend`, or "" for PyTorch's bilinear without antialiasing (→ float32).
+        backend: The library whose filter to reproduce: uint8 → uint8, or float32 for "pytorch-float".
         scale: The factor from which PyTorch computes sample positions. By default, the ratio of the sizes.
     """
+    if backend == "opencv":
+        return crop_region(_resize_with_opencv(images, size, interpolation), start, region)
     library = get_array_module(images)
     source = images.shape[-2:]
+    is_float = not interpolation or backend == "pytorch-float"
     is_pil = bool(interpolation) and backend == "pil"
-    is_height_first = not interpolation or (is_pil and _pil_resizes_height_first(source, size))
+    is_height_first = is_float or (is_pil and _pil_resizes_height_first(source, size))
     if is_pil and library is np and (is_height_first or not _is_region_faster(source, size, region)):
         image = PIL.Image.fromarray(images.transpose(1, 2, 0))
         resized = np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()]))
@@ -80,15 +86,24 @@ def resize_region(
         for axis in (0, 1)
     )
     images = images[..., vertical.needed, horizontal.needed]
-    if interpolation and library is np:
+    if not is_float and library is np:
         transposed = horizontal.multiply(images).swapaxes(-1, -2)
         return vertical.multiply(transposed).swapaxes(-1, -2)
     steps = [(-1, horizontal), (-2, vertical)]
     if is_height_first:
         steps.reverse()
     for axis, axis_filter in steps:
-        images = axis_filter.accumulate(images, axis) if interpolation else axis_filter.interpolate(images, axis)
+        images = axis_filter.interpolate(images, axis) if is_float else axis_filter.accumulate(images, axis)
     return images
+
+
+def _resize_with_opencv(image: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
+    import cv2
+
+    flag = getattr(cv2, f"INTER_{interpolation.upper()}")
+    with single_threaded_opencv():
+        resized = cv2.resize(image.transpose(1, 2, 0), size[::-1], interpolation=flag)
+    return channels_first(np.asarray(resized, np.uint8))
 
 
 def _pil_resizes_height_first(source: Size, size: Size) -> bool:
@@ -124,7 +139,7 @@ def _compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
     return Taps(indices[used].clip(0, source - 1), weights[used])
 
 
-def _compute_pytorch_float_taps(source: int, size: int, scale: float | None) -> Taps:
+def _compute_pytorch_bilinear_taps(source: int, size: int, scale: float | None) -> Taps:
     """Return the taps of `interpolate(mode="bilinear", antialias=False)` on floats."""
     positions = _sample_positions(source, size, scale)
     before = np.minimum(positions.astype(np.int64), source - 1)
@@ -132,11 +147,43 @@ def _compute_pytorch_float_taps(source: int, size: int, scale: float | None) -> 
     return Taps(np.stack([before, np.minimum(before + 1, source - 1)]), np.stack([1 - weight, weight]))
 
 
+def _compute_pytorch_float_taps(source: int, size: int, mode: str) -> Taps:
+    """Return the taps of `interpolate` on floats. A mode may have the suffix -antialias."""
+    outputs = np.arange(size)
+    step = np.float32(source) / np.float32(size)
+    if mode == "bilinear":
+        return _compute_pytorch_bilinear_taps(source, size, None)
+    if mode.endswith("-antialias"):
+        indices, weights = _compute_antialiased_taps(source, size, mode.removesuffix("-antialias"))
+    elif mode == "bicubic":
+        positions = ((outputs + 0.5) * step - 0.5).astype(np.float32)
+        indices = np.floor(positions).astype(np.int64) + np.arange(-1, 3)[:, None]
+        weights = _sharp_cubic(np.abs(indices - positions))
+    elif mode == "area":  # the mean of all pixels that an output pixel touches
+        first, last = outputs * source // size, ((outputs + 1) * source - 1) // size
+        counts = last + 1 - first
+        indices = first + np.arange(counts.max())[:, None]
+        weights = (indices <= last) / counts
+    else:
+        offset = {"nearest": 0.0, "nearest-exact": 0.5}[mode]
+        indices = ((outputs[None] + offset) * step).astype(np.float32).astype(np.int64)
+        weights = np.ones((1, size))
+    return Taps(indices.clip(0, source - 1), weights.astype(np.float32))
+
+
 def _compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Taps:
     """Return the taps of `interpolate(antialias=True)` on uint8, or for "nearest" those of its "nearest-exact"."""
     if interpolation == "nearest":
         nearest = np.minimum((_sample_positions(source, size, None) + 0.5).astype(np.int64), source - 1)
         return Taps(nearest[None], np.full((1, size), 1 << WEIGHT_BITS, np.int32))
+    indices, weights = _compute_antialiased_taps(source, size, interpolation)
+    bits = max(bits for bits in range(WEIGHT_BITS + 1) if int(weights.max() * 2**bits + 0.5) < INT16_LIMIT)
+    rounded = (weights * 2**bits + np.copysign(0.5, weights)).astype(np.int32)  # halves round away from zero
+    return Taps(indices, rounded << (WEIGHT_BITS - bits))
+
+
+def _compute_antialiased_taps(source: int, size: int, interpolation: str) -> Taps:
+    """Return the taps of PyTorch's antialiased filters, with exact weights."""
     radius, kernel = FILTERS[interpolation]
     step = source / size
     filter_scale = max(1.0, step)  # widening the filter is what antialiases
@@ -147,9 +194,7 @@ def _compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> T
     indices = first + np.arange((end - first).max())[:, None]
     weights = kernel(np.abs((indices - centers + 0.5) * (1 / filter_scale))) * (indices < end)
     weights /= weights.sum(axis=0)
-    bits = max(bits for bits in range(WEIGHT_BITS + 1) if int(weights.max() * 2**bits + 0.5) < INT16_LIMIT)
-    rounded = (weights * 2**bits + np.copysign(0.5, weights)).astype(np.int32)  # halves round away from zero
-    return Taps(np.minimum(indices, end - 1), rounded << (WEIGHT_BITS - bits))
+    return Taps(np.minimum(indices, end - 1), weights)
 
 
 def _sample_positions(source: int, size: int, scale: float | None) -> npt.NDArray[np.float32]:
@@ -164,6 +209,11 @@ def _sample_positions(source: int, size: int, scale: float | None) -> npt.NDArra
 def _cubic(x: Floats) -> Floats:
     """Keys' cubic convolution kernel with a = -0.5."""
     return np.where(x < 1, (1.5 * x - 2.5) * x * x + 1, (((2.5 - 0.5 * x) * x - 4) * x + 2) * (x < 2))
+
+
+def _sharp_cubic(x: Floats) -> Floats:
+    """The same with a = -0.75, which PyTorch uses without antialiasing. For distances up to 2."""
+    return np.where(x < 1, (1.25 * x - 2.25) * x * x + 1, ((3.75 - 0.75 * x) * x - 6) * x + 3)
 
 
 # {name: (radius, distance ≥ 0 → weight)}
@@ -191,7 +241,7 @@ class AxisFilter:
         self._device_taps: dict[Any, Taps] = {}
 
     def interpolate(self, images: Any, axis: int) -> Any:
-        """Apply the two float32 taps of bilinear interpolation to an array or a tensor."""
+        """Apply float32 taps to an array or a tensor."""
         # Not with `addcmul_`, which may skip the rounding of the product.
         weighted = (pixels * weights for pixels, weights in self._gather(images, axis))
         return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
@@ -257,7 +307,9 @@ def _get_axis_filter(
 ) -> AxisFilter:
     """Return the filter that computes `count` output pixels from `start` on."""
     if not interpolation:
-        taps = _compute_pytorch_float_taps(source, size, scale)
+        taps = _compute_pytorch_bilinear_taps(source, size, scale)
+    elif backend == "pytorch-float":
+        taps = _compute_pytorch_float_taps(source, size, interpolation)
     elif backend == "pil":
         taps = _compute_pil_taps(source, size, interpolation)
     else:

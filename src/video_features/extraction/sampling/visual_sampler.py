@@ -11,6 +11,7 @@ from itertools import islice
 
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
+from ...media.rendering.box import Box, crop_to_box
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import Segment, format_seconds
@@ -67,6 +68,7 @@ class VisualSampler(Sampler):
         self._has_own_grid = frames.has_own_grid
         self._last: Frame | None = None  # the latest frame that is on screen during the segment
         self._limit = limit
+        self._box = get_shared(settings, "box")
         self._pads_to_square = get_shared(settings, "pad_to_square")
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
@@ -122,13 +124,17 @@ class VisualSampler(Sampler):
         if self.change_filter is not None:
             yield from self.change_filter.finish()
 
+    def reframe(self, frame: Frame) -> Frame:
+        """Apply `box` and `pad_to_square`."""
+        if self._box is not None:
+            frame = crop_to_box(frame, Box(*self._box))
+        return pad_to_square(frame) if self._pads_to_square else frame
+
     def _is_last_needed(self, sample: Frame) -> bool:
         return self.segment.ends_by(sample.end_seconds)
 
     def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
-        frames = self._apply_limit(frames)
-        if self._pads_to_square:
-            frames = map(pad_to_square, frames)
+        frames = map(self.reframe, self._apply_limit(frames))
         return frames if self.change_filter is None else self.change_filter.push(frames)
 
     def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:

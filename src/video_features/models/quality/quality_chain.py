@@ -86,7 +86,7 @@ class QualitySampler(FrameSampler):
         yield from super().finish()
         if not self.num_selected and self._latest is not None and self.segment == Segment():
             self.num_selected = 1  # the video ends before the middle of the first step
-            yield self._latest
+            yield self.reframe(self._latest)
 
     def expected_count(self) -> int:
         minimum = 1 if self.segment == Segment() else 0  # a whole video always has a step: see `finish`

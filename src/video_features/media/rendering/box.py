@@ -1,0 +1,53 @@
+"""Applies the setting `box`: a fixed region of the displayed frame."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...errors import MediaError
+from ...messages import Message
+from ..source import RGB, Frame, LazyFrame, YuvPlanes
+
+
+class Box(NamedTuple):
+    """A region in pixels, from the top left corner."""
+
+    x: int
+    y: int
+    width: int
+    height: int
+
+
+def crop_to_box(frame: Frame, box: Box) -> Frame:
+    """Return a region of a frame. Its `size` stays, as the whole frame is held in memory.
+
+    Reading its pixels raises MediaError if the box extends beyond the frame.
+    """
+    pixels = LazyFrame(lambda: crop_rgb(frame.rgb, box), lambda: _crop_planes(frame.planes(), box))
+    cropped = Frame(frame.seconds, frame.end_seconds, pixels, frame.size, is_keyframe=frame.is_keyframe)
+    cropped.source_seconds = frame.source_seconds
+    return cropped
+
+
+def crop_rgb(rgb: RGB, box: Box) -> RGB:
+    """Return a copy of the region. Raises MediaError if the box extends beyond the frame."""
+    height, width, _ = rgb.shape
+    if box.x + box.width > width or box.y + box.height > height:
+        raise MediaError(
+            Message("{box} extends beyond the frame of {}×{} pixels", width, height, box=",".join(map(str, box))),
+            hints=["give the left edge, top edge, width and height of a region within it"],
+        )
+    return rgb[box.y : box.y + box.height, box.x : box.x + box.width].copy()
+
+
+def _crop_planes(planes: YuvPlanes | None, box: Box) -> YuvPlanes | None:
+    """Return the region's planes, so that a GPU converts only these. None if the RGB frame has to be cropped."""
+    if planes is None or planes.layout.is_transposed or planes.layout.mirrored:
+        return None
+    height, width = planes.y.shape
+    bottom, right = box.y + box.height, box.x + box.width
+    splits_chroma = any(number % 2 for number in box)  # blocks of 2 × 2 pixels share it
+    if splits_chroma or bottom > height or right > width:
+        return None
+    blocks = slice(box.y // 2, bottom // 2), slice(box.x // 2, right // 2)
+    return YuvPlanes(planes.y[box.y : bottom, box.x : right], planes.u[blocks], planes.v[blocks], planes.layout)
