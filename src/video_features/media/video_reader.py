@@ -24,6 +24,7 @@ import numpy.typing as npt
 
 from ..errors import MediaError, NotApplicableError, pluralize
 from ..messages import Hint, either
+from .rendering.box import Box, crop_rgb
 from .source import RGB, Frame, FrameTrack, MediaSource, ReadOptions, Track, iter_samples
 from .timeline.frame_ranges import FrameRange
 from .timeline.segments import Segment, format_seconds
@@ -52,6 +53,7 @@ class VideoReader:
         columns: Mapping[str, Any],
         max_bytes: int,
         channels: str = "mean",
+        box: Sequence[int] | None = None,
         owns_source: bool = False,
         on_sample: Callable[[Track, Any], object] = lambda track, sample: None,
     ) -> None:
@@ -61,6 +63,7 @@ class VideoReader:
         self._segment = segment or Segment()
         self._max_bytes = max_bytes
         self._channels = channels
+        self._box = None if box is None else Box(*box)
         self._owns_source = owns_source
         self._on_sample = on_sample
         self._iteration: Generator[RGB, None, None] | None = None
@@ -293,7 +296,7 @@ class VideoReader:
                     self._on_sample(track, frame)
                 if index not in covered:
                     raise self._explain_missing_frame(starts[index])
-                yield frame.rgb
+                yield frame.rgb if self._box is None else crop_rgb(frame.rgb, self._box)
 
     def _number_frames(self, samples: Iterable[tuple[Track, Any]]) -> Generator[tuple[range, Frame], None, None]:
         """Yield each frame with the indices that it stands for. Raises MediaError when asked for more."""
@@ -322,7 +325,7 @@ class VideoReader:
     def _count_declared_frame_bytes(self) -> int:
         """Return 0 if only the first frame reveals the size: that of images, or of a crop."""
         stream = getattr(self._track, "stream", None)
-        if stream is None or self._options.container_crop:
+        if stream is None or self._options.container_crop or self._box is not None:
             return 0
         return int(3 * stream.codec_context.width * stream.codec_context.height)
 

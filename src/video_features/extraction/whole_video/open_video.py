@@ -36,13 +36,13 @@ def open_video(
         colors: The matrix that converts YUV to RGB: the one that the video is tagged with, or always BT.601.
         memory_limit: The largest array that one call may return, such as "4GB". By default, a quarter of the
             machine's memory.
-        **settings: Other settings of decoding, such as `video_stream`, `deinterlace`, `tone_map` and `channels`.
+        **settings: Other settings of decoding, such as `video_stream`, `box`, `tone_map` and `channels`.
 
     Raises:
         MediaError: The source cannot be opened.
         SettingsError: A setting or the time range is invalid.
     """
-    unknown = settings.keys() - {"channels", *(field.name for field in fields(ReadOptions))}
+    unknown = settings.keys() - {"box", "channels", *(field.name for field in fields(ReadOptions))}
     if unknown:
         raise TypeError(f"open_video() got an unexpected keyword argument {min(unknown)!r}")
     decoding = parse_settings(VideoModelSettings, {"colours": colors, **settings}, owner="open_video")
@@ -55,5 +55,6 @@ def open_video(
         columns=dict(video.columns or {}),
         max_bytes=run.memory_limit or default_memory_limit(processes=1),
         channels=decoding.channels,
+        box=decoding.box,
         owns_source=True,
     )

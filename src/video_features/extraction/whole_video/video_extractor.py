@@ -41,6 +41,7 @@ from ...runtimes.devices import CPU, Device
 from ...runtimes.memory_budget import get_memory_budget
 from ...runtimes.thread_pools import limit_torch_threads
 from ...runtimes.timing import timed
+from ...settings.shared import get_shared
 from ...settings.video_model_settings import VideoModelSettings
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
@@ -144,7 +145,8 @@ class VideoExtractor(Extractor):
             segment=segment,
             columns=columns,
             max_bytes=self._max_bytes,
-            channels=self.settings.channels,
+            channels=get_shared(self.settings, "channels"),
+            box=get_shared(self.settings, "box"),
             on_sample=on_sample,
         )
 
