@@ -19,7 +19,7 @@ from torchvision.models.video import R3D_18_Weights
 from torchvision.transforms import v2
 
 from support.media_files import write_audio
-from video_features import SettingsError, extract, load, load_features, plan
+from video_features import SettingsError, extract, load, load_features, plan, status
 from video_features.cli import reference
 from video_features.cli.main import cli
 
@@ -72,6 +72,12 @@ def embed(model, **settings):
 def save(model, **settings):
     (outcome,) = extract("frames", model, source_fps=4, output="out", **CPU | settings)
     return outcome
+
+
+def test_status_counts_the_outputs_of_a_module_as_done():
+    save(nn.Sequential(nn.Conv2d(3, 2, 16), nn.Flatten()))
+    (report,) = status("out")
+    assert (report.done, report.conflicting, report.notes) == (1, {}, [])
 
 
 def assert_close(actual, expected):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import WeightsError
 from ..media import Frame
 from ..media.timeline.windows import Window
+from ..outputs.provenance import IN_MEMORY_SOURCE
 from ..runtimes.base import ModelSpec, Placement, iter_leaves
 from ..runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ..runtimes.model_runner import ModelRunner
@@ -45,7 +46,7 @@ class WeightsInMemory(Weights):
 
     @property
     def source(self) -> str:
-        return "a module in memory"
+        return IN_MEMORY_SOURCE
 
 
 class StreamModel:

@@ -54,6 +54,7 @@ PWC_WARP_REVISION = 3  # the first in which PWC-Net always aligns corners
 PYTORCH_I3D_REVISION = 4  # the first in which the names in an I3D checkpoint select its padding and epsilon
 REVISION_KEY = "video_features_revision"  # among the versions
 ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
+IN_MEMORY_SOURCE = "a module in memory"
 OWN_CODE_RUNTIME = "python"  # of a `VideoModel`
 
 
@@ -74,6 +75,11 @@ class WeightsMetadata:
         file = str(weights.path.absolute())
         license = published.license or "unknown"
         return cls(weights.sha256, published.source, file, license, published.paper, published.trained_on)
+
+    @property
+    def has_file(self) -> bool:
+        """False for the weights of a module, whose `file` is the null device."""
+        return self.source != IN_MEMORY_SOURCE
 
 
 @dataclass(frozen=True)

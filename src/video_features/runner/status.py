@@ -33,7 +33,7 @@ from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
-from ..outputs.provenance import Provenance, WeightsMetadata
+from ..outputs.provenance import Provenance
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.catalog import open_catalog
 from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
@@ -206,9 +206,11 @@ def _describe_status(
 
 def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
     """Return the provenance that a rerun would have, and notes on checkpoints that have changed."""
-    weights: dict[str, WeightsMetadata] = {}
+    weights = dict(logged.weights)
     notes: list[str] = []
     for key, old in logged.weights.items():
+        if not old.has_file:
+            continue
         path, sha256 = Path(old.file), old.sha256
         try:
             sha256 = verify_weights(path, Weights(path=path))

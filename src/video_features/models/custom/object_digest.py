@@ -20,10 +20,12 @@ import numpy as np
 
 from .base import is_library_path
 from .model_file import hash_module_files
+from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
 
 log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
+CYCLE = b"cycle"  # stands for an object within its own parts
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 
@@ -40,7 +42,7 @@ class _ObjectHasher:
         if value is None or isinstance(value, int | float | complex | str | bytes):
             return hashlib.sha256(repr(value).encode()).digest()
         if id(value) not in self._seen:
-            self._seen[id(value)] = value, b"cycle"
+            self._seen[id(value)] = value, CYCLE
             digest = hashlib.sha256()
             for part in self._list_parts(value):
                 digest.update(self.hash(part))
@@ -57,7 +59,7 @@ class _ObjectHasher:
         if isinstance(value, ModuleType):
             return [value.__name__, hash_module_files(value.__name__)]
         if isinstance(value, type):
-            return _list_class_parts(value)
+            return self._list_class_parts(value)
         if isinstance(value, FunctionType):
             return _list_function_parts(value)
         if isinstance(value, CodeType):
@@ -72,15 +74,25 @@ class _ObjectHasher:
             return [value.func]
         return _list_instance_parts(value)
 
+    def _list_class_parts(self, cls: type) -> list[Any]:
+        file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+        is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
+        if is_installed or cls.__module__ == "builtins":
+            return [cls.__qualname__]
+        # Python adds attributes such as `__slotnames__` when a class is used.
+        members = {
+            name: item for name, item in vars(cls).items() if not name.startswith("__") or inspect.isfunction(item)
+        }
+        if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
+            stable = make_stable_dataclass(cls)
+            self._seen[id(stable)] = stable, CYCLE  # its methods refer to it, as the originals do to `cls`
+            members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
+            members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
+        return [cls.__bases__, sorted(members.items())]
 
-def _list_class_parts(cls: type) -> list[Any]:
-    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
-    is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
-    if is_installed or cls.__module__ == "builtins":
-        return [cls.__qualname__]
-    # Python adds attributes such as `__slotnames__` when a class is used.
-    members = {name: item for name, item in vars(cls).items() if not name.startswith("__") or inspect.isfunction(item)}
-    return [cls.__bases__, sorted(members.items())]
+
+def _is_generated(member: object) -> bool:
+    return inspect.isfunction(member) and inspect.unwrap(member).__code__.co_filename == "<string>"
 
 
 def _list_function_parts(function: FunctionType) -> list[Any]:
@@ -129,6 +141,8 @@ def _list_instance_parts(value: Any) -> list[Any]:
     except Exception as error:  # such as a lock or an open file
         log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
         return [type(value)]
+    if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":
+        reduced = (*reduced[:2], get_stable_state(value), *reduced[3:])
     return [type(value), reduced, getattr(value, "__wrapped__", None)]  # `functools.cache` reduces to a name
 
 
