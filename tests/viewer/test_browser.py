@@ -203,7 +203,7 @@ def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
     requests: list[Any] = []
     page.route("**/search?*", requests.append)
     page.evaluate("location.hash = '#/search?feature=clip%20ViT-B_32&text=3'")
-    playwright.expect(page.get_by_role("status").first).to_have_text("Searching…")
+    playwright.expect(page.get_by_role("status").first).to_contain_text("Loading the model of clip")
     page.get_by_role("link", name="video_features").click()
     page.locator(".videos li").first.wait_for()
     wait_for(page, lambda: requests)

@@ -37,11 +37,18 @@ class SearchApi:
     def __init__(self, watcher: FolderWatcher) -> None:
         self._watcher = watcher
         self._model_lock = threading.Lock()  # load and run one model at a time
+        self._loaded_spaces: dict[str, str] = {}  # by kind of query; the last model of each kind stays loaded
 
     def list_text_searchable(self) -> list[int]:
         """Return the ids of the features that support text search. The first call may take seconds."""
         groups = self._watcher.contents.spaces.values()
         return [group[0].id for group in groups if queries.supports_text_search(group[0])]
+
+    def needs_loading(self, feature_id: int, kind: str) -> bool:
+        """Return whether a search by "text" or "image" has to load its model first."""
+        item = self._watcher.contents.get_features(feature_id)
+        has_model = queries.supports_text_search(item) if kind == "text" else item.is_visual
+        return has_model and self._loaded_spaces.get(kind) != item.space
 
     def find_similar(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
         """Search the embedding space of a feature. The client repeats the request until the response `is_final`.
@@ -67,6 +74,8 @@ class SearchApi:
         if query is None:
             hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
             has_classes = any(entry.labels for entry in entries)
+            if state["is_final"] and not has_classes:
+                state["has_classifier"] = queries.has_classifier(item)
             return {**state, "spans": list(map(hit_payload, hits)), "has_classes": has_classes}
         queries.check_query_vector(item, query)
         state["warnings"] = warnings
@@ -108,9 +117,12 @@ class SearchApi:
         if image or "text" in params:
             with self._model_lock:
                 if image:
-                    return queries.embed_image_query(item, image)
+                    embedding, warnings = queries.embed_image_query(item, image)
+                    self._loaded_spaces["image"] = item.space
+                    return embedding, warnings
                 warning = queries.describe_truncation(item, params["text"])
                 embedding = queries.embed_text_queries(item, [params["text"]])[0]
+                self._loaded_spaces["text"] = item.space
                 return embedding, [warning] if warning else []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")

@@ -29,7 +29,7 @@ const STATES = {
   "Without audio": (video) => video.isSilent,
 };
 
-/** The videos of the run, filtered and sorted. */
+/** A grid of the videos of the run, filtered and sorted. */
 class VideoList {
   overview = { neighbours: {}, labels: {} };
   order = ORDERS.Name;
@@ -45,7 +45,7 @@ class VideoList {
       h("label", {}, h("input", { type: "radio", name: "order", checked: order === this.order, oninput: () => this.fill(order) }), name));
     this.heading = h("h2");
     this.about = h("p", { class: "faint" });
-    this.items = new LazyList(h("ul", { class: "videos" }), videoItem, ({ near, ...video }) => JSON.stringify(video));
+    this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), videoItem, ({ near, ...video }) => JSON.stringify(video));
     const entireVideos = () => this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds }));
     this.element = h("section", { class: "listing" },
       h("div", { class: "heading" }, this.heading, !exported && h("button", { type: "button", onclick: () => download("txt", entireVideos()) }, "Export list")),
@@ -71,8 +71,9 @@ class VideoList {
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
     const [text, hasState] = [this.text.value.toLowerCase(), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
+    const hasSameFeatures = run.videos.every((video) => String(video.titles) === String(run.videos[0].titles));
     this.listed = run.videos
-      .map((video) => ({ ...video, folder: hasFolders ? video.folder : "", near: neighbors[video.id], label: labels[video.id] ?? "", isSilent: this.silent?.has(video.id) }))
+      .map((video) => ({ ...video, titles: hasSameFeatures ? [] : video.titles, folder: hasFolders ? video.folder : "", near: neighbors[video.id], label: labels[video.id] ?? "", isSilent: this.silent?.has(video.id) }))
       .filter((video) => `${video.folder}/${video.name} ${video.label}`.toLowerCase().includes(text) && hasState(video))
       .filter((video) => !(video.seconds < shortest || video.seconds > longest) && (!order.needs || order.needs(video)))
       .sort((a, b) => order.by(b) - order.by(a));
@@ -88,7 +89,7 @@ class VideoList {
 function videoItem(video) {
   const facts = [video.is_missing && "missing", video.folder && `${video.folder}/`, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
   return h("li", {}, h("a", { href: videoUrl(video.name) },
-    thumbnail(video, fileUrl(`strips/${video.id}.jpg`)),
+    exported ? thumbnail(video, fileUrl(`strips/${video.id}.jpg`)) : new Scrubber(video).element,
     h("span", {},
       h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? formatTime(video.seconds, 0) : "")),
       video.note && h("span", { class: "note" }, video.note),

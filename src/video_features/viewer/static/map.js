@@ -22,13 +22,16 @@ class EmbeddingMap {
     this.element = h("section", {}, h("h2", {}, "Embeddings (PCA)"), h("div", { class: "map" }, this.canvas, this.tip), this.caption);
   }
 
-  showStatus(text) {
+  /** Show a text in place of the dots. The empty plot keeps its place only if they are still to come. */
+  showStatus(text, isPending) {
+    this.canvas.parentElement.hidden = !isPending;
     this.points = [];
     this.caption.textContent = text;
     this.draw();
   }
 
   show({ points, rows }, title) {
+    this.canvas.parentElement.hidden = false;
     this.points = points.map(([video, seconds, x, y, color]) => ({ video, seconds, place: [x, y], color }));
     this.ranges = [0, 1].map((axis) => {
       const values = this.points.map((point) => point.place[axis]);

@@ -1,25 +1,30 @@
 "use strict";
 
-/** The start page: the embedding map, the classes and the video list. */
+// There is no room beside the grid, and no end below it: the panels fold away above it. The width is that of style.css.
+const narrowScreen = matchMedia("(max-width: 900px)");
+
+/** The start page: a grid of videos, with the embedding map and the classes beside it. */
 class OverviewPage {
   title = "video_features";
-  element = h("div");
+  element = h("div", { class: "overview" });
   summary = h("p", { class: "faint" });
   duplicates = h("a", { href: "#/duplicates" }, "Duplicates");
   region = h("section", { class: "region", "aria-label": "Segments selected in the PCA plot", hidden: true });
   map = new EmbeddingMap((corners) => this.select(corners).catch(showError));
   list = new VideoList((videos) => this.map.highlight(videos));
   classes = new LazyList(h("tbody"), classRow, (total) => `${total.label} ${total.seconds} ${total.share}`);
-  noClasses = h("p", { class: "faint" }, "There are no predictions. Add ", h("code", {}, "--show-pred"), " to the extract command.");
-  table = h("div", { class: "scrolled", hidden: true },
+  table = h("div", { class: "scrolled" },
     h("table", {}, h("thead", {}, h("tr", {}, ["Class", "Duration", "Videos", "Top frame"].map((name) => h("th", {}, name)))), this.classes.list), this.classes.end);
-  panels = h("div", { class: "panels" }, this.map.element, h("section", { class: "classes" }, h("h2", {}, "Predicted classes"), this.noClasses, this.table));
+  classPanel = h("section", { class: "classes", hidden: true }, h("h2", {}, "Predicted classes"), this.table);
+  panels = h("details", { class: "panels", open: !narrowScreen.matches, ontoggle: () => this.draw() }, h("summary", {}, "Embedding map"), this.map.element, this.classPanel);
 
   async load() {
     await started;
     setTitle(this, run.folder);
-    this.noClasses.hidden = true;
-    this.element.replaceChildren(h("h1", {}, run.folder), this.summary, this.duplicates, this.panels, this.region, this.list.element);
+    narrowScreen.addEventListener("change", () => (this.panels.open = !narrowScreen.matches));
+    this.element.replaceChildren(
+      h("div", { class: "title" }, h("h1", {}, run.folder), this.summary, this.duplicates),
+      h("div", { class: "columns" }, this.panels, h("div", { class: "samples" }, this.region, this.list.element)));
     this.update().catch(showError);
   }
 
@@ -34,7 +39,7 @@ class OverviewPage {
       const found = await fetchJson(`api/features/${feature}/overview`); // long poll
       if (request !== this.request) return;
       if (found.points) return this.show(feature, found);
-      this.map.showStatus(found.indexed < 1 ? `Indexing: ${percent(found.indexed)}` : "No features could be read. Open a video to see why.");
+      this.map.showStatus(found.indexed < 1 ? `Indexing: ${percent(found.indexed)}` : "No features could be read. Open a video to see why.", found.indexed < 1);
       if (found.indexed === 1) return;
     }
   }
@@ -44,8 +49,9 @@ class OverviewPage {
     [this.feature, this.fitted] = [feature, found.fitted];
     this.map.show(found, byId("space").selectedOptions[0].text);
     this.list.update(found);
-    this.table.hidden = !found.classes.length;
-    this.noClasses.hidden = !this.table.hidden;
+    this.classPanel.hidden = !found.classes.length;
+    this.panels.firstChild.textContent = found.classes.length ? "Embedding map and classes" : "Embedding map";
+    suggestClass(found.classes[0]?.label);
     const seconds = sum(found.classes.map((total) => total.seconds));
     this.classes.show(found.classes.map((total) => ({ ...total, share: total.seconds / seconds })));
   }
@@ -61,6 +67,7 @@ class OverviewPage {
     const clear = h("button", { type: "button", onclick: () => this.map.choose(null) }, "Clear");
     this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("p", { class: "tools" }, spans.length > 0 && saveAs(() => spans), clear)),
       h("div", { class: "scrolled" }, spanList(spans)));
+    this.region.scrollIntoView({ block: "nearest" }); // the map stays in view while the grid scrolls
   }
 
   draw() {
@@ -72,12 +79,13 @@ class OverviewPage {
   }
 }
 
-/** `17 videos, 31:40, 5 with failures, 2 unfinished` */
+/** `17 videos, 31:40, 5 with failures, 2 unfinished · clip ViT-B/32` */
 function summary() {
   if (!run.is_whole) return `The first ${pluralize(run.videos.length, "video")}; still scanning…`;
   const seconds = sum(run.videos.map((video) => video.seconds));
   const count = (predicate, what) => run.videos.some(predicate) && `${run.videos.filter(predicate).length} ${what}`;
-  return [pluralize(run.videos.length, "video"), seconds && formatTime(seconds, 0), count(hasFailed, "with failures"), count(isUnfinished, "unfinished")].filter(Boolean).join(", ");
+  const counts = [pluralize(run.videos.length, "video"), seconds && formatTime(seconds, 0), count(hasFailed, "with failures"), count(isUnfinished, "unfinished")].filter(Boolean).join(", ");
+  return [counts, ...new Set(run.videos.flatMap((video) => video.titles))].join(" · ");
 }
 
 function classRow({ label, seconds, share, videos, best }) {

@@ -41,5 +41,57 @@ function thumbnail(video, src) {
   return src ? queuedImage(src, (event) => event.target.replaceWith(unreadable())) : unreadable();
 }
 
+const frameUrl = (id, seconds) => `frames/${id}.jpg?seconds=${seconds}`;
+
 /** The thumbnail of a video's frame at a time. */
-const frameThumbnail = (id, seconds) => thumbnail(videoById.get(id), `frames/${id}.jpg?seconds=${seconds}`);
+const frameThumbnail = (id, seconds) => thumbnail(videoById.get(id), frameUrl(id, seconds));
+
+const SCRUB_POSITIONS = 15; // few, so that the server has them cached; odd, so that the poster is one of them
+
+/** The middle frame of a video. Moving the pointer across it shows the frames from the start to the end. */
+class Scrubber {
+  frame = h("img", { class: "scrubbed", alt: "", draggable: "false" });
+  clock = h("time");
+  bar = h("i");
+  overlay = h("span", { class: "overlay", "aria-hidden": "true", hidden: true }, this.frame, this.clock, this.bar);
+  wanted = null; // the position under the pointer
+  displayed = null;
+
+  constructor(video) {
+    this.video = video;
+    this.poster = frameThumbnail(video.id, this.secondsAt(Math.floor(SCRUB_POSITIONS / 2)));
+    this.element = h("span", { class: "scrubber", onpointermove: (event) => this.move(event), onpointerleave: () => this.leave() }, this.poster, this.overlay);
+  }
+
+  secondsAt(position) {
+    return Number((((position + 0.5) / SCRUB_POSITIONS) * this.video.seconds).toFixed(3));
+  }
+
+  move(event) {
+    if (!this.poster.naturalWidth || !this.video.seconds) return; // not loaded yet, or without frames or a known length
+    const { left, width } = this.element.getBoundingClientRect();
+    this.wanted = clamp(Math.floor(((event.clientX - left) / width) * SCRUB_POSITIONS), 0, SCRUB_POSITIONS - 1);
+    if (!this.isLoading) this.follow();
+  }
+
+  leave() {
+    this.wanted = this.displayed = null;
+    this.overlay.hidden = true;
+  }
+
+  /** Load one frame at a time, and skip the positions that the pointer has passed meanwhile. */
+  async follow() {
+    this.isLoading = true;
+    while (this.wanted !== null && this.wanted !== this.displayed) {
+      const position = this.wanted;
+      this.frame.src = frameUrl(this.video.id, this.secondsAt(position));
+      const isReadable = await this.frame.decode().then(() => true, () => false);
+      if (this.wanted === null) break;
+      this.displayed = position;
+      this.overlay.hidden = !isReadable;
+      this.clock.textContent = formatTime(this.secondsAt(position));
+      this.bar.style.width = percent((position + 0.5) / SCRUB_POSITIONS);
+    }
+    this.isLoading = false;
+  }
+}
