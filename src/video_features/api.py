@@ -102,7 +102,7 @@ __all__ = [
 # The callable is a `torch.nn.Module`, which cannot be named without importing PyTorch.
 Model = str | PathLike[str] | type[ModelFamily] | Callable[..., Any]
 Checkpoints = str | PathLike[str] | Mapping[str, str | PathLike[str]]
-OutputFormat = Literal["numpy", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset", "print"]
+OutputFormat = Literal["numpy", "pickle", "pt", "safetensors", "parquet", "lance", "hdf5", "webdataset", "print"]
 
 
 class _Default:

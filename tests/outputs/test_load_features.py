@@ -329,7 +329,7 @@ def damage_output(folder: Path, how: str) -> Path:
         ("no record", r"a_clip\.npy: the outputs are unfinished, they have no metadata file; rerun the command"),
         ("no times", r"a_clip\.npy: the outputs are unfinished, some files are missing; rerun the command"),
         ("empty record", r"a_clip\.json: not a metadata file of saved features, or damaged; "),
-        ("text", r"notes\.txt: not a file of saved features: expected \.npy, \.pkl or \.json"),
+        ("text", r"notes\.txt: not a file of saved features: expected \.npy, \.pkl, \.pt or \.json"),
         ("another shape", r"features cannot be read \(ValueError: clip has shape \(3, 5\), expected \[3, 16\]\)"),
     ],
 )

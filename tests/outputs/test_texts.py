@@ -39,7 +39,7 @@ from video_features.runner.video_processor import WorkerConfig
 __all__ = ["dictation"]  # a fixture
 pytestmark = pytest.mark.usefixtures("dictation")
 
-FORMATS = ("numpy", "pickle", "parquet", "lance", "hdf5", "webdataset", "safetensors")
+FORMATS = ("numpy", "pickle", "pt", "parquet", "lance", "hdf5", "webdataset", "safetensors")
 WORDS = {"a_silent": [], "talk": list(VOCABULARY[1:]), "z_short": ["Good", "bye!"]}
 
 

@@ -27,6 +27,7 @@ CONVERT_FORMATS = (
     "numpy",
     "npy",
     "pickle",
+    "pt",
     "csv",
     "json",
     "srt",

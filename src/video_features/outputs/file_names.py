@@ -16,7 +16,7 @@ from ..storage import Storage
 from ..storage.atomic_write import short_hash, temporary_path
 from ..storage.locations import Location, display_location
 from ..storage.mounts import find_forbidden_characters
-from .formats import SIDECAR_SUFFIX, UNPACKED_FORMAT, DatasetFormat, Format, list_array_formats
+from .formats import SIDECAR_SUFFIX, UNPACKED_FORMAT, BundleFormat, DatasetFormat, Format, list_array_formats
 from .provenance import OutputMetadata, Provenance
 
 SHORTENED_STEM_BYTES = 150  # leaves room for a digest, a time range and the longest suffix
@@ -77,7 +77,8 @@ class OutputPaths:
                 )
 
     def array(self, key: str, format: Format | DatasetFormat) -> str:
-        return self._with_suffix(f"_{key}{format.suffix}")
+        (ending,) = list_array_endings([key], self.feature, format)
+        return self._with_suffix(ending)
 
     @cached_property
     def sidecar(self) -> str:
@@ -99,7 +100,8 @@ class OutputPaths:
 
     def list_files(self, metadata: OutputMetadata, format: Format, extras: ExtraFiles) -> list[str]:
         """Return the arrays in the metadata and the requested extra files, without the sidecar."""
-        return [*(self.array(key, format) for key in metadata.arrays), *self.list_extras(extras)]
+        endings = list_array_endings(metadata.arrays, self.feature, format)
+        return [*map(self._with_suffix, endings), *self.list_extras(extras)]
 
     def list_all_formats(self, keys: Iterable[str]) -> set[str]:
         """Return every file that an output with these array keys can have in any format, without the sidecar."""
@@ -108,6 +110,13 @@ class OutputPaths:
 
     def _with_suffix(self, suffix: str) -> str:
         return f"{self.folder}/{self.stem}{suffix}" if self.folder else self.stem + suffix
+
+
+def list_array_endings(keys: Iterable[str], feature: str, format: Format | DatasetFormat) -> list[str]:
+    """Return the names of the files that hold these arrays, without the video's stem."""
+    if isinstance(format, BundleFormat):
+        return [f"_{feature}{format.suffix}"]
+    return [f"_{key}{format.suffix}" for key in keys]
 
 
 def check_characters(name: str, storage: Storage) -> None:

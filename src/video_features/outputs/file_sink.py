@@ -1,4 +1,4 @@
-"""`FileSink`: saves one file per array. Each file is written atomically, and the sidecar last."""
+"""`FileSink`: saves the files of each video. Each file is written atomically, and the sidecar last."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ from ..storage.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
-from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters
-from .formats import SIDECAR_SUFFIX, Format
+from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, list_array_endings
+from .formats import SIDECAR_SUFFIX, BundleFormat, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.array_files import check_not_replaced, get_lazy_array, load_array_files
@@ -132,8 +132,12 @@ class FileSink:
 
         # {final name: temporary file}
         staged = {paths.array(key, self._format): path for key, path in streamed.items()}
-        for key, array in arrays.items():
-            staged[paths.array(key, self._format)] = staging.write_file(partial(self._format.dump, array))
+        if isinstance(self._format, BundleFormat):
+            bundle = paths.array(paths.feature, self._format)
+            staged[bundle] = staging.write_file(partial(self._format.dump_all, arrays))
+        else:
+            for key, array in arrays.items():
+                staged[paths.array(key, self._format)] = staging.write_file(partial(self._format.dump, array))
         if features.predictions is not None:
             staged[paths.predictions] = staging.write_text(dump_predictions(features.predictions))
         if staging.preview is not None:
@@ -188,7 +192,8 @@ class FileSink:
                 return None
         except OutputError:  # `find` reports it
             return None
-        names = [*(f"{stem}_{key}{self._format.suffix}" for key in entry.kind.arrays), sidecar]
+        endings = list_array_endings(entry.kind.arrays, provenance.feature, self._format)
+        names = [*(stem + ending for ending in endings), sidecar]
         features = CatalogedFeatures(partial(_load_entry, self.storage, folder.name, entry, self._format), entry)
         return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, names)))
 

@@ -21,7 +21,7 @@ from ..results.predictions import load_predictions
 from ..storage import Storage
 from ..storage.locations import display_location
 from .file_names import ExtraFiles, OutputPaths
-from .formats import Format
+from .formats import BundleFormat, Format
 from .provenance import OutputMetadata
 from .readers.array_files import (
     NPY_HEADER_BYTES,
@@ -58,10 +58,9 @@ def check_sidecar_output(
         if verify:
             check_finite(features, display_location(storage.location(paths.sidecar)))
     elif is_local:
-        for key in metadata.arrays:
-            name = paths.array(key, format)
+        for name, key in {paths.array(key, format): key for key in metadata.arrays}.items():
             timing_shape = [] if key == "fps" else [metadata.num_steps]  # also that of scales and texts
-            shape = metadata.shapes.get(key, timing_shape)
+            shape = None if isinstance(format, BundleFormat) else metadata.shapes.get(key, timing_shape)
             check_array_file(storage, name, format, sizes[name], shape)
         if extras.predictions:
             with translate_read_errors(storage, paths.predictions):

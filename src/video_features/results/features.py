@@ -75,7 +75,7 @@ class Features(Generic[Array]):
         predictions: `{key: one prediction per step}` with `show_pred`, else None.
         record: The metadata (settings, weights, library versions and source), as in the JSON sidecar file.
         scales: `{key: float32 (N,)}` with `dtype="int8"`, else None. The values are then int8, and `embeddings[k]` is
-            `values[key][k] * scales[key][k]`.
+            `values[key][k] * scales[key][k]`. Outputs that are integers have no scale.
         texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
             spoken.
         extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
@@ -295,7 +295,7 @@ class Features(Generic[Array]):
             padded_frames=None if self.padded_frames is None else self.padded_frames[steps],
             predictions={key: [items[index] for index in indices] for key, items in predictions.items()} or None,
             record={**self.record, "shapes": {key: list(array.shape) for key, array in arrays.items()}},
-            scales=None if self.scales is None else {key: self.scales[key][steps] for key in keys},
+            scales={key: scale[steps] for key, scale in (self.scales or {}).items() if key in keys} or None,
             texts=None if self.texts is None else [self.texts[index] for index in indices],
             output_name=self.name,
             extractor_name=self.extractor_name,
@@ -318,7 +318,7 @@ class Features(Generic[Array]):
     def read_float32(self, key: str) -> npt.NDArray[np.float32]:
         """Return one array of `values` as float32 (N, …), with int8 rescaled. Always a NumPy array."""
         array = LazyArrays.wrap(self.values).read(key).astype(np.float32, copy=False)
-        if self.scales is None:
+        if self.scales is None or key not in self.scales:
             return array
         scale_shape = [-1] + [1] * (array.ndim - 1)  # (N, 1, …), to broadcast over each step
         return array * self.scales[key].reshape(scale_shape)

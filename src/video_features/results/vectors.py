@@ -78,7 +78,8 @@ def to_vectors(features: FeaturesLike, key: str, steps: npt.NDArray[np.intp] | s
     if values.ndim > 2:
         values = values.mean(axis=tuple(range(1, values.ndim - 1)))
     values = values.reshape(len(values), get_vector_dim(values.shape))
-    return values if features.scales is None else values * features.scales[key][steps, None]
+    scales = (features.scales or {}).get(key)
+    return values if scales is None else values * scales[steps, None]
 
 
 def l2_normalize(vectors: npt.NDArray[Any]) -> npt.NDArray[Any]:

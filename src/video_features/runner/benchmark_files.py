@@ -23,7 +23,7 @@ from ..extraction import Extractor
 from ..extraction.stream import list_outputs
 from ..messages import Hint, Message
 from ..models.registry import names
-from ..outputs.formats import Format, list_array_formats
+from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.integrity import check_array_file
 from ..outputs.provenance import Provenance
 from ..outputs.readers.base import SavedOutput
@@ -32,6 +32,7 @@ from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
+from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
 from ..storage.claims import hold_claim
@@ -52,11 +53,11 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     run, recipe = request.run, request.recipe
     if recipe is None or run.on_extraction == "print":
         return None
-    if recipe.files and (recipe.name in (*names(), CONFIGS_FOLDER) or recipe.name.startswith(".")):
+    if recipe.files and (recipe.name in (*names(), *recipe.features, CONFIGS_FOLDER) or recipe.name.startswith(".")):
         raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
     features = [request.get_feature(name) for name in request.features]
     for name in sorted({name for file in recipe.files for name in file.features}):
-        if features.count(name) > 1 or name in request.feature_by_name:
+        if features.count(name) > 1 or request.get_feature(name) != name:
             raise SettingsError(
                 f"recipe {run.recipe}: its files need {request.get_feature(name)} under that name, with one model; "
                 "extract other models in another run"
@@ -66,6 +67,9 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     crops = {}  # by feature and stream
     for extractor in extractors:
         crops[extractor.feature] = {stream.key: stream.crops for stream in list_outputs(extractor.streams)}
+        if not extractor.streams:  # the outputs of a `VideoModel` are known only once it has run
+            arrays = [array for file in recipe.files for array in file.arrays.values()]
+            crops[extractor.feature] = {key: 1 for array in arrays for _, key in array.outputs}
     recipe.check(crops)
     if isinstance(run.output_path, str):
         log.warning(
@@ -314,7 +318,7 @@ def _file_size(path: Path) -> int | None:
 
 
 def _is_readable(path: Path) -> bool:
-    if path.suffix in (".npz", ".pth"):
+    if path.suffix in (".npz", *TORCH_SUFFIXES):
         return zipfile.is_zipfile(path)
     try:
         check_array_file(open_storage(path.parent), path.name, _get_format(path.suffix), _file_size(path) or 0)
@@ -345,7 +349,9 @@ def _ends_with_partial_step(features: Features) -> bool:
 def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Array:
     """Assemble one array of a file from a video's outputs, by feature."""
     parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
-    array = np.concatenate(parts, axis=-1).astype(spec.dtype)
+    array = np.concatenate([part[:, None] if part.ndim == 1 else part for part in parts], axis=-1)
+    if all(part.dtype.kind == "f" or np.can_cast(part.dtype, spec.dtype) for part in parts):
+        array = array.astype(spec.dtype)
     if spec.full_steps and any(_ends_with_partial_step(features[feature]) for feature, _ in spec.outputs):
         array = array[:-1]
     if spec.crops:
@@ -362,6 +368,10 @@ def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Arra
 def _dump(suffix: str, video: str, arrays: Mapping[str, Any], file: IO[bytes]) -> None:
     if suffix == ".npz":
         np.savez(file, **arrays)
+    elif suffix in TORCH_SUFFIXES and list(arrays) == [""]:
+        pt.dump(arrays[""], file)
+    elif suffix == ".pt":
+        pt.dump_all(arrays, file)
     elif suffix == ".pth":
         import torch
 

@@ -60,7 +60,7 @@ def convert(
     Args:
         folder: The output folder of a run, or a folder inside it, as a local path or a URL. It is not modified.
             Outputs of the reference tool, v-iashin/video_features, are supported.
-        format: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots and speech can also
+        format: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pt" or "pickle". Shots and speech can
             be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
             ("edl", "otio"). Tables and timelines that `convert` wrote are rewritten, and others are kept.
         output: The folder or URL to write to.

@@ -146,6 +146,14 @@ class Format:
             raise ValueError(f"suffix must start with a dot and not be {SIDECAR_SUFFIX}, got {self.suffix!r}")
 
 
+@dataclass(frozen=True, kw_only=True)
+class BundleFormat(Format):
+    """A format that keeps all arrays of a video in one file, which is named after the feature."""
+
+    dump_all: Callable[[Arrays, IO[bytes]], object]
+    load_all: Callable[[IO[bytes]], dict[str, npt.NDArray[Any]]]
+
+
 @cache
 def _get_builtin_formats() -> dict[str, str]:
     """Return `{name: module}` of the formats in this folder."""
@@ -202,11 +210,15 @@ def find_format(on_extraction: str) -> Format | DatasetFormat:
     module = _get_format_modules()[name]
     if _get_builtin_formats().get(name, module) != module:
         warn_shadowed_builtin("format", name, module)
-    return _import_format(module, name)
+    format = _import_format(module, name)
+    if isinstance(format, BundleFormat) and format not in list_array_formats():
+        cause = Message("{on_extraction}: an installed plug-in also writes {} files", format.suffix, on_extraction=name)
+        raise SettingsError(cause, hints=["use its format, or uninstall it"])
+    return format
 
 
 def list_array_formats() -> list[Format]:
-    """Return all single-array formats that can be imported."""
+    """Return all formats with files per video that can be imported. A plug-in keeps a suffix that a bundle has too."""
     formats = []
     for module, name in _get_readable_formats().items():
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:
@@ -215,6 +227,8 @@ def list_array_formats() -> list[Format]:
             format = _import_format(module, name)
             if isinstance(format, Format):
                 formats.append(format)
+    taken = {format.suffix for format in formats if not isinstance(format, BundleFormat)}
+    formats = [format for format in formats if not isinstance(format, BundleFormat) or format.suffix not in taken]
     return sorted(formats, key=lambda format: format.suffix)
 
 
@@ -250,4 +264,5 @@ def _reduce_format(format: Format | DatasetFormat) -> tuple[Callable[[str, str],
 
 
 copyreg.pickle(Format, _reduce_format)
+copyreg.pickle(BundleFormat, _reduce_format)
 copyreg.pickle(DatasetFormat, _reduce_format)

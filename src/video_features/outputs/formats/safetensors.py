@@ -20,7 +20,12 @@ from ...results import TEXTS_KEY
 from ._base import DatasetFormat, ShardReader, VideoArrays
 
 # See "Format" at https://github.com/huggingface/safetensors.
-DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "I64": "<i8", "I8": "|i1", "U8": "|u1"}
+DTYPES = {
+    "BOOL": "|b1",
+    **{f"F{8 * size}": f"<f{size}" for size in (2, 4, 8)},
+    **{f"I{8 * size}": f"<i{size}" for size in (1, 2, 4, 8)},
+    **{f"U{8 * size}": f"<u{size}" for size in (1, 2, 4, 8)},
+}
 DTYPE_NAMES = {np.dtype(dtype): name for name, dtype in DTYPES.items()}
 ALIGNMENT = 8  # bytes of the widest dtype
 LENGTH_BYTES = 8  # a file starts with the length of its JSON header

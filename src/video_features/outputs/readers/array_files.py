@@ -24,7 +24,7 @@ from ...storage.temporary_download import TemporaryDownload
 from ..buffers import Array
 from ..checksums import checksum_file
 from ..file_names import ExtraFiles, OutputPaths
-from ..formats import Format
+from ..formats import BundleFormat, Format
 from ..provenance import OutputMetadata
 
 REPLACED_MESSAGE = "another run has replaced these features; load them again"
@@ -68,7 +68,12 @@ def load_array_files(
         return read_array(storage, name, format, checksum)
 
     with _unreplaced(storage, paths, metadata, is_unchanged), translate_read_errors(storage, paths.sidecar):
-        arrays = dict(zip(metadata.arrays, storage.map(load, metadata.arrays), strict=True))
+        arrays: dict[str, Any]
+        if isinstance(format, BundleFormat):
+            bundle = paths.array(paths.feature, format)
+            arrays = read_bundle(storage, bundle, format, checksums.get(basename(bundle)))
+        else:
+            arrays = dict(zip(metadata.arrays, storage.map(load, metadata.arrays), strict=True))
         features = _assemble_features(arrays, metadata)
         if extras.preview and (storage.size(paths.preview) or 0) != metadata.preview_bytes:
             raise ValueError("the preview is incomplete")
@@ -153,6 +158,13 @@ def read_array(storage: Storage, name: str, format: Format, checksum: str | None
             return parse_npy(file.read()).copy(order="K") if format.is_npy else format.load(file)
         except Exception as error:
             raise ValueError(f"{basename(name)}: {format_exception(error)}") from error
+
+
+def read_bundle(storage: Storage, name: str, format: BundleFormat, checksum: str | None = None) -> dict[str, Array]:
+    """Like `read_array`, for all arrays of a video."""
+    with open_stored_file(storage, name) as file:
+        _compare_checksum(storage, file, name, checksum)
+        return format.load_all(file)
 
 
 def _compare_checksum(storage: Storage, file: IO[bytes], name: str, expected: str | None) -> None:

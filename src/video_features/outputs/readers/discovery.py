@@ -20,7 +20,7 @@ from ...storage.locations import (
 )
 from ...storage.mounts import updates_folder_times
 from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
-from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
+from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, BundleFormat, find_dataset_format, list_array_formats
 from ..run_log import RUNS_FOLDER
 from .base import SavedOutput
 from .catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
@@ -197,7 +197,7 @@ def _walk_subfolders(
 
 
 def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Iterator[SavedOutput]:
-    """Yield the outputs in a folder that have one file per array, with or without a sidecar.
+    """Yield the outputs in a folder that have files per video, with or without a sidecar.
 
     Args:
         version: Of the folder. With it, the catalog remembers the listing.
@@ -218,7 +218,9 @@ def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Ite
             yield output
     if version is not None and len(entries) == len(sidecars):  # one that is unreadable may not stay so
         _remember_listing(folder, version, finished)
-    num_known_arrays = sum(len(output.entry.kind.arrays) for output in finished)
+    num_known_arrays = sum(
+        1 if isinstance(output.format, BundleFormat) else len(output.entry.kind.arrays) for output in finished
+    )
     if len(folder.files) == len(sidecars) + num_known_arrays:
         return
     suffixes = tuple(format.suffix for format in formats)

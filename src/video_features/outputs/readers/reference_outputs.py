@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import posixpath
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -9,16 +10,19 @@ from typing import Any
 
 import numpy as np
 
+from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, format_exception
-from ...results import Features, LazyArrays
+from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, LazyArrays
 from ...storage import Storage
 from ...storage.locations import Location, display_location, join_location
 from ..file_names import OutputPaths
-from ..formats import Format, list_array_formats
+from ..formats import BundleFormat, Format, list_array_formats
 from ..provenance import Provenance
-from .array_files import get_lazy_array, read_array
+from .array_files import get_lazy_array, read_array, read_bundle
 from .base import SavedOutput
 from .output_folder import OutputFolder
+
+log = logging.getLogger(__name__)
 
 NATIVE_ONLY_KEYS = ("end_timestamps_ms", "padded_frames")  # only this package writes these, followed by a sidecar
 TIMING_KEYS = ("fps", "timestamps_ms")
@@ -69,6 +73,8 @@ class ReferenceOutput(SavedOutput):
 
         def read(key: str) -> Any:
             name = self.folder.path(self.names[key])
+            if isinstance(self.format, BundleFormat):
+                return read_bundle(storage, name, self.format)[key]
             is_mapped = self.format.is_npy and key not in TIMING_KEYS
             return get_lazy_array(storage, name) if is_mapped else read_array(storage, name, self.format)
 
@@ -100,6 +106,8 @@ def find_bare_arrays(
     storage: Storage, paths: OutputPaths, provenance: Provenance, format: Format
 ) -> tuple[ReferenceOutput, bool] | None:
     """Return the arrays that exist at `paths`, and whether this package wrote them. Lists no folder."""
+    if isinstance(format, BundleFormat):
+        return _find_bare_bundle(storage, paths, format)
 
     def find_files(keys: Iterable[str], video_paths: OutputPaths = paths) -> dict[str, str]:
         names = {key: video_paths.array(key, format) for key in keys}
@@ -118,6 +126,21 @@ def find_bare_arrays(
     return output, is_native
 
 
+def _find_bare_bundle(
+    storage: Storage, paths: OutputPaths, format: BundleFormat
+) -> tuple[ReferenceOutput, bool] | None:
+    name = paths.array(paths.feature, format)
+    if storage.size(name) is None:
+        return None
+    keys = [paths.feature]
+    with log_and_ignore(Exception, log, "%s is damaged, or from another program", name):
+        keys = list(read_bundle(storage, name, format))
+    is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)
+    values = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
+    names = dict.fromkeys(values if is_native else [paths.feature], posixpath.basename(name))
+    return ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, paths.feature, format, names), is_native
+
+
 def iter_reference_outputs(
     folder: OutputFolder, names: Collection[str], *, include: str = ""
 ) -> Iterator[ReferenceOutput]:
@@ -127,6 +150,8 @@ def iter_reference_outputs(
     files next to it, or if it is the file `include`.
     """
     for format in list_array_formats():
+        if isinstance(format, BundleFormat):  # without a sidecar, it is unfinished, or a checkpoint
+            continue
         videos: dict[str, dict[str, str]] = {}  # {stem: {key: file name}}
         for name in names:
             if name.endswith(format.suffix) and not name.startswith("."):

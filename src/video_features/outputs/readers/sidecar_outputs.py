@@ -14,7 +14,7 @@ from ...errors import VERDICT_ERRNOS, OutputError, format_exception
 from ...results import Features
 from ...storage.locations import Location, join_location
 from ...storage.spellings import fold_name
-from ..file_names import ExtraFiles, OutputPaths, get_model_folder
+from ..file_names import ExtraFiles, OutputPaths, get_model_folder, list_array_endings
 from ..formats import SIDECAR_SUFFIX, Format, list_array_formats
 from ..provenance import OutputMetadata, Provenance
 from .array_files import load_array_files
@@ -46,7 +46,8 @@ class SidecarOutput(CatalogedOutput):
 
     @property
     def version(self) -> str:
-        names = [f"{self.entry.stem}_{key}{self.format.suffix}" for key in self.entry.kind.step_shapes]
+        endings = list_array_endings(self.entry.kind.step_shapes, self.feature, self.format)
+        names = [self.entry.stem + ending for ending in endings]
         if not self.entry.key:
             names.append(self.sidecar_name)
         key = self.entry.key or make_key(self.entry.details)  # which has the checksums
@@ -91,7 +92,7 @@ class SidecarOutput(CatalogedOutput):
         if self.folder.local_path is None:
             return None
         prefix = self.folder.local_path + os.sep + self.entry.stem
-        return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format.suffix)])
+        return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format)])
 
     def _has_same_sidecar(self) -> bool:
         """Return True if one `stat` shows that the entry is still that of the sidecar."""
@@ -101,13 +102,13 @@ class SidecarOutput(CatalogedOutput):
 
 
 @lru_cache(maxsize=1024)
-def _list_endings(kind: OutputKind, suffix: str) -> list[str]:
+def _list_endings(kind: OutputKind, format: Format) -> list[str]:
     """Return the names of an output's arrays and extra files, without the stem. Legacy metadata lists no extras."""
     paths = OutputPaths("", "", kind.provenance.feature)
     extras = [paths.predictions, paths.preview]
     if kind.sized_files is not None:
         extras = [ending for ending in extras if STEM + ending in kind.sized_files]
-    return [*(f"_{key}{suffix}" for key in kind.arrays), *extras]
+    return [*list_array_endings(kind.arrays, paths.feature, format), *extras]
 
 
 @lru_cache(maxsize=1024)
@@ -170,7 +171,7 @@ def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | 
 def respell_like_arrays(folder: OutputFolder, entry: CatalogEntry) -> CatalogEntry:
     """Where letter case is ignored, `A_clip.json` may have been written for `a_clip.npy`. Read it as `a_clip.json`."""
     for key, format in product(entry.kind.arrays[:1], list_array_formats()):
-        ending = f"_{key}{format.suffix}"
+        (ending,) = list_array_endings([key], entry.kind.provenance.feature, format)
         array = folder.files_by_folded_name.get(fold_name(entry.stem + ending))
         if array is not None:
             sidecar = OutputPaths("", array.removesuffix(ending), entry.kind.provenance.feature).sidecar
@@ -192,8 +193,8 @@ def find_array_format(folder: OutputFolder, entry: CatalogEntry, formats: Sequen
     """Return the first format in which all arrays of a sidecar exist."""
     stem, keys, files = entry.stem, entry.kind.arrays, folder.files
     for format in formats if keys else ():
-        for key in keys:
-            if f"{stem}_{key}{format.suffix}" not in files:
+        for ending in list_array_endings(keys, entry.kind.provenance.feature, format):
+            if stem + ending not in files:
                 break
         else:
             return format

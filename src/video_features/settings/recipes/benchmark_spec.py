@@ -15,7 +15,8 @@ from ..parsing import parse_settings
 from ..validation import check_choices, unknown_name_message
 
 SINGLE_ARRAY_SUFFIXES = (".npy", ".pkl")
-SUFFIXES = (*SINGLE_ARRAY_SUFFIXES, ".npz", ".pth")
+TORCH_SUFFIXES = (".pt", ".pth")
+SUFFIXES = (*SINGLE_ARRAY_SUFFIXES, ".npz", *TORCH_SUFFIXES)
 HDF5_SUFFIXES = (".h5", ".hdf5")
 FILE_SPEC_KEYS = ("path", "array", "arrays")
 RESERVED_ARRAY_NAMES = {".npz": ("file", "allow_pickle"), ".pth": ("id",)}
@@ -27,6 +28,7 @@ class BenchmarkArray:
 
     Attributes:
         of: The outputs to concatenate along the last axis, each a feature (`clip`) or one of its keys (`i3d.rgb`).
+        dtype: Integers that it may round, such as token IDs, are not converted.
         crops: The benchmark's crop order, as indices into ours. Empty keeps our order.
         vectors: Whether to flatten all leading axes: (N, …, D) → (rows, D).
         rows: A fixed number of rows. Longer videos are truncated; shorter ones get no file, unless `cycled` is set.
@@ -71,7 +73,11 @@ class BenchmarkArray:
 
     def shape(self, shapes: Mapping[str, Mapping[str, tuple[int, ...]]]) -> tuple[int, ...]:
         """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit."""
+        for feature, key in self.outputs:
+            if key not in shapes[feature]:
+                raise ValueError(f"{feature} has no output {key}, only {', '.join(shapes[feature])}")
         parts = [shapes[feature][key] for feature, key in self.outputs]
+        parts = [(*part, 1) if len(part) == 1 else part for part in parts]  # scalars become a column
         if len({part[:-1] for part in parts}) > 1:
             raise ValueError(f"{' and '.join(self.of)} cannot be joined: their shapes are {', '.join(map(str, parts))}")
         count, *middle, _ = parts[0]
@@ -94,7 +100,8 @@ class BenchmarkFile:
         path: A template relative to the recipe's output folder. `{video}` is the video's name; with `{crop}`, each crop
             gets its own file. The suffix selects the format: .npy and .pkl hold one array, .npz holds several, and .pth
             holds a dict of tensors with a leading video axis, plus the video names as `id`. An HDF5 file holds all
-            videos, so `{video}` is in the names of its arrays instead.
+            videos, so `{video}` is in the names of its arrays instead. .pt holds a plain dict of tensors. With a single
+            array, .pt and .pth hold a bare tensor.
         arrays: The arrays by their name in the file, which is empty for a single array.
     """
 
@@ -112,7 +119,8 @@ class BenchmarkFile:
             )
         if PurePath(self.path).anchor or ".." in PurePath(self.path).parts:
             raise SettingsError(f"path: expected one below the folder of the recipe, got {self.path}")
-        if self.path.endswith(SINGLE_ARRAY_SUFFIXES) != (list(self.arrays) == [""]):
+        is_single = list(self.arrays) == [""]
+        if is_single != self.path.endswith(SINGLE_ARRAY_SUFFIXES) and not self.path.endswith(TORCH_SUFFIXES):
             raise SettingsError(f"{self.path}: expected an `array` for .npy and .pkl, and else named `arrays`")
         for name in RESERVED_ARRAY_NAMES.get(PurePath(self.path).suffix, ()):
             if name in self.arrays:
