@@ -14,7 +14,7 @@ import operator
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from fractions import Fraction
 from functools import cached_property
 from typing import Any, SupportsFloat, SupportsIndex
@@ -24,8 +24,10 @@ import numpy.typing as npt
 
 from ..errors import MediaError, NotApplicableError, pluralize
 from ..messages import Hint, either
+from .audio.downmix import Downmixer
+from .audio.resampling import MonoResampler
 from .rendering.box import Box, crop_rgb
-from .source import RGB, Frame, FrameTrack, MediaSource, ReadOptions, Track, iter_samples
+from .source import RGB, AudioChunk, Frame, FramePredicate, FrameTrack, MediaSource, ReadOptions, Track
 from .timeline.frame_ranges import FrameRange
 from .timeline.segments import Segment, format_seconds
 from .timestamps import MIN_AUDIO_GAP_SECONDS, FrameTimes
@@ -109,7 +111,7 @@ class VideoReader:
     @cached_property
     def frame_seconds(self) -> npt.NDArray[np.float64]:
         """The presentation time of each frame, float64 (num_frames,). Read-only."""
-        seconds = np.array([float(self._times.starts[index]) for index in self._indices])
+        seconds = np.asarray(self._times.starts, np.float64)[self._indices.start : self._indices.stop]
         seconds.flags.writeable = False
         return seconds
 
@@ -190,9 +192,6 @@ class VideoReader:
         Raises:
             MediaError: There is no audio, it cannot be decoded, or it would exceed the memory limit.
         """
-        from .audio.downmix import Downmixer  # these import FFmpeg and soxr
-        from .audio.resampling import MonoResampler
-
         self._check_open()
         rate = operator.index(sample_rate)
         if rate <= 0:
@@ -202,31 +201,8 @@ class VideoReader:
         start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
         self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * rate) * SAMPLE_BYTES)
         resampler = MonoResampler(rate, Downmixer(track, self._channels, in_16_bits=False))
-        origin: Fraction | None = None  # the time of the first sample
-
-        def iter_blocks() -> Iterator[npt.NDArray[np.float32]]:
-            nonlocal origin
-            for chunk in iter_samples(self._source, track):
-                self._on_sample(track, chunk)
-                if origin is None:
-                    origin = chunk.seconds
-                    if origin >= MIN_AUDIO_GAP_SECONDS:
-                        origin = Fraction(0)
-                        yield np.zeros(round(chunk.seconds * rate), np.float32)
-                yield resampler.push(chunk)
-            yield resampler.finish()
-
-        parts = [np.empty(0, np.float32)]
-        count = 0
-        for block in iter_blocks():
-            assert origin is not None
-            within = segment.select_ticks(range(count, count + len(block)), rate, origin)
-            if within:
-                parts.append(block[within.start - count : within.stop - count])
-            count += len(block)
-            if segment.ends_by(origin + Fraction(count, rate)):
-                break
-        return np.concatenate(parts)
+        with self._open_samples(track) as chunks:
+            return _resample_range(chunks, resampler, segment)
 
     @property
     def _track(self) -> FrameTrack:
@@ -287,24 +263,39 @@ class VideoReader:
 
         has_packet_times = self._times.keyframes is not None
         wants = is_wanted if has_packet_times and len(wanted) < len(starts) else None
-        frames = self._number_frames(self._source.samples([track], wants))
-        with closing(frames):
+        with self._open_samples(track, wants) as samples:
+            frames = self._number_frames(samples)
             covered = range(0)
             for index in wanted:
                 while index >= covered.stop:
                     covered, frame = next(frames)
-                    self._on_sample(track, frame)
                 if index not in covered:
                     raise self._explain_missing_frame(starts[index])
                 yield frame.rgb if self._box is None else crop_rgb(frame.rgb, self._box)
 
-    def _number_frames(self, samples: Iterable[tuple[Track, Any]]) -> Generator[tuple[range, Frame], None, None]:
+    @contextmanager
+    def _open_samples(self, track: Track, wants: FramePredicate | None = None) -> Iterator[Iterator[Any]]:
+        """Start a pass over a track. It ends with the block, even if a traceback keeps its generator alive."""
+        samples = self._source.samples([track], wants)
+
+        def iter_checked() -> Iterator[Any]:
+            for _, sample in samples:
+                if isinstance(sample, MediaError):
+                    raise sample
+                self._on_sample(track, sample)
+                yield sample
+
+        try:
+            yield iter_checked()
+        finally:
+            if isinstance(samples, Generator):
+                samples.close()
+
+    def _number_frames(self, frames: Iterable[Frame]) -> Iterator[tuple[range, Frame]]:
         """Yield each frame with the indices that it stands for. Raises MediaError when asked for more."""
         times = self._times
         index = 0
-        for _, frame in samples:
-            if isinstance(frame, MediaError):
-                raise frame
+        for frame in frames:
             if times.start_of(index) != frame.seconds:  # frames were skipped
                 index = bisect_left(times.starts, frame.seconds, lo=index)
             if times.start_of(index) != frame.seconds:
@@ -345,3 +336,30 @@ class VideoReader:
         if self._iteration is not None:
             self._iteration.close()
             self._iteration = None
+
+
+def _resample_range(
+    chunks: Iterator[AudioChunk], resampler: MonoResampler, segment: Segment
+) -> npt.NDArray[np.float32]:
+    """Cut after resampling, so that a range has the same samples as the full track."""
+    first = next(chunks)
+    rate = resampler.rate
+    delay = first.seconds if first.seconds >= MIN_AUDIO_GAP_SECONDS else 0
+    origin = first.seconds - delay
+
+    def iter_blocks() -> Iterator[npt.NDArray[np.float32]]:
+        yield np.zeros(round(delay * rate), np.float32)
+        yield resampler.push(first)
+        yield from map(resampler.push, chunks)
+        yield resampler.finish()
+
+    parts = [np.empty(0, np.float32)]
+    count = 0
+    for block in iter_blocks():
+        within = segment.select_ticks(range(count, count + len(block)), rate, origin)
+        if within:
+            parts.append(block[within.start - count : within.stop - count])
+        count += len(block)
+        if segment.ends_by(origin + Fraction(count, rate)):
+            break
+    return np.concatenate(parts)

@@ -6,12 +6,11 @@ from dataclasses import dataclass, fields
 from typing import Literal
 
 from .feature_settings import AudioSettings, processing_setting, setting
+from .shared import Group, list_settings
 from .visual_settings import VisualSettings
 
-SUPPORTED_SETTINGS = (
-    *("weights", "runtime", "dtype", "segments", "audio_stream", "channels", "video_stream", "decoder", "damaged"),
-    *("colours", "square_pixels", "deinterlace", "tone_map", "bit_depth", "background", "container_crop", "box"),
-)
+_OF_READING = set(list_settings(Group.DECODING, Group.RENDERING, Group.REGION)) - {"gaps"}  # which samplers apply
+SUPPORTED_SETTINGS = {*_OF_READING, "decoder", "weights", "runtime", "dtype", "segments"}
 _INHERITED = (*fields(VisualSettings), *fields(AudioSettings))
 _UNSUPPORTED = [field.name for field in _INHERITED if field.name not in SUPPORTED_SETTINGS]
 

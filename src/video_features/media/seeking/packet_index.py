@@ -14,13 +14,14 @@ from typing import Any, overload
 from weakref import WeakKeyDictionary
 
 import numpy as np
+import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
 from ..file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..parsers.h264 import NalParser
-from ..timestamps import MAX_GAP_SECONDS, FrameTimes
+from ..timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
 
@@ -59,6 +60,14 @@ class PacketIndex:
         starts = _LazyFrameStarts(self, track.container.start_ticks(track.stream), Fraction(track.stream.time_base))
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
 
+    def measure_extent(self, track: VideoFileTrack) -> VideoExtent:
+        """Like `FrameTimes.extent`, whose search for gaps takes longer than indexing, and is rarely needed."""
+        times = self.frame_times(track)
+        longest_ticks = np.diff(np.asarray(self.pts)[self.display_order]).max(initial=0)
+        if int(longest_ticks) * track.stream.time_base > LONG_HOLD_SECONDS:
+            return times.extent(track.fps)
+        return VideoExtent(len(times.starts), times.starts[0], times.starts[-1], times.end, gap_seconds=Fraction(0))
+
     @cached_property
     def _displayed_keyframes(self) -> set[int]:
         keyframes = set(self.keyframes)
@@ -86,6 +95,10 @@ class _LazyFrameStarts(Sequence[Fraction]):
 
     def __len__(self) -> int:
         return len(self._packets.display_order)
+
+    def __array__(self, dtype: object = None, copy: object = None) -> npt.NDArray[np.float64]:
+        ticks = np.asarray(self._packets.pts)[self._packets.display_order] - self._start_ticks
+        return np.asarray(ticks * float(self._time_base.numerator) / self._time_base.denominator)
 
     @overload
     def __getitem__(self, index: int) -> Fraction: ...
@@ -152,7 +165,7 @@ def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
             _indexes[track] = build_packet_index(reopened)
         packets = _indexes[track]
         if packets is not None:
-            track.check_header(packets.frame_times(track).extent(track.fps), packets=len(packets.pts))
+            track.check_header(packets.measure_extent(track), packets=len(packets.pts))
     return _indexes[track]
 
 
@@ -178,12 +191,14 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
     # If the video declares no end, read the other streams too, because only they can reveal truncation.
     streams = [] if track.declared_end() is None else [stream]
-    for packet in iter_packets(handle, *streams, ends=ends):
+    for packet in iter_packets(handle, *streams, ends=None if streams else ends):
         if packet.stream is not stream:
             continue
-        if track.encryption_guard.error_message(packet) is not None or is_repeat_packet(packet):
+        if track.encryption_guard.error_message(packet) is not None:
             return None
         if not packet.size:
+            if is_repeat_packet(packet):
+                return None
             ended = True
             continue
         if ended or packet.pts is None or packet.is_corrupt or packet.has_sidedata("new_extradata"):
@@ -205,6 +220,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     if track.container.format in BROADCAST_FORMATS and first > 0:
         # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
         displayed = array("q", (k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]))
+    ends[stream] = int(np.add(packets.pts, durations).max())
     packets.file_end = track.container.latest_seconds(ends)
     order = np.asarray(packets.pts)[displayed].argsort(kind="stable")
     packets.display_order = array("q", np.asarray(displayed)[order].tobytes())
