@@ -9,11 +9,13 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import av
+import numpy as np
+import pyarrow.parquet
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
-from video_features import SettingsError, read_list
+from support.media_files import gray_frames, write_audio, write_video
+from video_features import SettingsError, load, read_list
 from video_features.cli.main import cli
 from video_features.inputs.segment_tables import read_segment_table
 
@@ -60,6 +62,52 @@ def test_file_as_long_as_its_range_is_the_clip(start: float, end: float, precut:
     write_clips("v/a.mp4")
     expected = ("v/a.mp4", None, None) if is_whole else ("v/a.mp4", start, end)
     assert read(f"video_id,start,end\na,{start},{end}", precut=precut) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("rows", "starts", "is_unclear"),
+    [
+        ("a,0,4 a,2,6", [0, 2], False),  # windows
+        ("a,2,6 a,0,4", [2, 0], False),
+        ("a,2,6 a,2,6", [None, None], False),  # two captions of one clip
+        ("c,2,7 a,30,34 b,50,54", [None, None, None], False),  # c is short
+        ("c,2,7 a,1,2 b,50,54", [2, 1, None], True),
+        ("c,2,6 a,1,2 b,1,3", [2, 1, 1], True),
+    ],
+)
+def test_table_decides_whether_files_are_cut(rows, starts, is_unclear, caplog) -> None:
+    write_clips("v/a.mp4", "v/b.mp4", "v/c.mp4")
+    assert [start for _, start, _ in read("\n".join(["video_id,start,end", *rows.split()]))] == starts
+    assert ("c.mp4; if the files are already cut" in caplog.text) == is_unclear
+
+
+@pytest.mark.parametrize(
+    ("rows", "starts"), [("a.mp4,0,4 a.mp4,2,6", [0, 2]), ("a.mp4,2,7 b.mp4,9,13 c.mp4,8,12", [0])]
+)
+def test_segments_follow_the_same_rule(rows, starts, installed_families) -> None:
+    write_clips("a.mp4", "b.mp4", "c.mp4")
+    Path("t.csv").write_text("\n".join(["path,start,end", *rows.split()]))
+    assert load("colour", segments="t.csv", per="shot").extract("a.mp4").start_seconds.tolist() == starts
+
+
+def test_start_without_an_end_names_precut(caplog) -> None:
+    write_clips("v/a.mp4")
+    table = "audiocap_id,youtube_id,start_time,caption\n1,a,3,a dog"
+    assert read(table, precut=True) == [("v/a.mp4", None, None)]
+    assert "precut" not in str(caplog.messages)
+    assert read(table) == [("v/a.mp4", 3, None)]
+    assert "precut=True" in caplog.text
+
+
+@pytest.mark.parametrize(("path", "is_listed"), [("a.mp4", True), ("gone.mp4", False), ("a.wav", False)])
+def test_parquet_list_that_also_holds_audio(path, is_listed, caplog) -> None:
+    write_clips("a.mp4")
+    audio = write_audio(Path("a.wav"), np.zeros((1, 800), np.float32), rate=8000)
+    row = {"video_path": path, "audio": {"bytes": audio.read_bytes(), "path": "a.wav"}}
+    pyarrow.parquet.write_table(pyarrow.Table.from_pylist([row]), "list.parquet")
+    (video,) = read_list("list.parquet")
+    assert Path(video.path).parts[0] == ("a.mp4" if is_listed else "list.parquet")
+    assert ("reading its audio" in caplog.text) == (path == "gone.mp4")
 
 
 def test_clips_are_reported_once_and_measured_once(

@@ -20,7 +20,15 @@ def write_images(folder: Path, names: Iterable[str]) -> None:
 
 @pytest.mark.parametrize(
     "templates",
-    ["img_%05d.jpg flow_x_%05d.jpg", "%d.color.jpg %d.depth.png", "cam1_%d.png cam2_%d.png", "%03d.jpg %03d.png"],
+    [
+        "img_%05d.jpg flow_x_%05d.jpg",
+        "%d.color.jpg %d.depth.png",
+        "cam1_%d.png cam2_%d.png",
+        "%03d.jpg %03d.png",
+        "01_%04d.png 02_%04d.png",
+        "cam1.%03d.png cam2.%03d.png",
+        "2024-05-01_01_%04d.png 2024-05-01_02_%04d.png",
+    ],
 )
 def test_overlapping_series_must_be_chosen(templates: str, tmp_path: Path) -> None:
     write_images(tmp_path, (template % k for template in templates.split() for k in range(11)))
@@ -36,6 +44,24 @@ def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -
     write_images(tmp_path, (f"{stem}.png" for stem in stems.split()))
     with open_source(tmp_path, fps=1) as source:
         assert source.video.end_seconds == 4
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "00-00-0{}.{}",
+        "0h00m0{}s{}",
+        "t{}.{}",
+        "2024-05-0{}_0{}",
+        "0{}.05.2024_0{}",
+        "2024-05-01T06-30-0{}-{}",
+        "day{}_0{}",
+    ],
+)
+def test_frames_named_by_their_time_are_one_video(form: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2, 3) for minor in (250, 500, 750)))
+    with open_source(tmp_path, fps=1) as source:
+        assert source.video.end_seconds == 9
 
 
 def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:

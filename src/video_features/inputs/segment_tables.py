@@ -38,7 +38,7 @@ from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
-from .tables.precut import get_duration, is_precut
+from .tables.precut import PrecutDetector, Verdict, get_duration, may_be_precut
 from .video_lists import iter_annotated_videos, read_segments
 
 log = logging.getLogger(__name__)
@@ -176,6 +176,7 @@ class SegmentFile:
             raise SettingsError(Message("{segments}: has no segments", segments=file))
         self.fits_any_video = self.is_label_file
         self._file = file
+        self._source_fps = source_fps
         self._segments = defaultdict[str, list[Segment]](list)  # by the video's name in the table
         self._names_by_stem = defaultdict[str, set[str]](set)
         self._names_by_ending = defaultdict[tuple[str, str], set[str]](set)  # by folder name and stem
@@ -264,7 +265,7 @@ class SegmentFile:
         if foreign:
             log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {foreign[0]}"))
         if names:
-            return [_fit_to_clip(segment, source) for name in names for segment in self._segments[name]]
+            return [self._fit_to_clip(name, segment, source) for name in names for segment in self._segments[name]]
         raise MediaError(
             Message(
                 "{}: {segments} has no row with its path, the end of its path or its name",
@@ -274,12 +275,25 @@ class SegmentFile:
             hints=["add one, or leave the video out"],
         )
 
-
-def _fit_to_clip(segment: Segment, source: MediaSource) -> Segment:
-    if not is_precut(segment, get_duration(source)):
+    def _fit_to_clip(self, name: str, segment: Segment, source: MediaSource) -> Segment:
+        duration = get_duration(source)
+        if not may_be_precut(segment, duration):
+            return segment
+        verdict = self._detector.judge(name, segment, duration)
+        if verdict is Verdict.CUT:
+            source.warnings.add("already cut: its range passes its end and is at least as long, so it is read whole")
+            return Segment()
+        if verdict is Verdict.UNCLEAR and duration is not None and segment.start < duration:  # otherwise it fails
+            source.warnings.add("its range passes its end; if the file is already cut, let the range start at 0")
         return segment
-    source.warnings.add("already cut: it is as long as its range, which passes its end, so it is read whole")
-    return Segment()
+
+    @cached_property
+    def _detector(self) -> PrecutDetector:
+        detector = PrecutDetector(display_location(self._file), self._source_fps)
+        for name, segments in self._segments.items():
+            for segment in segments:
+                detector.add_row(name, segment)
+        return detector
 
 
 def _get_folder_name(path: str) -> str:

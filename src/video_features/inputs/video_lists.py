@@ -20,7 +20,15 @@ from itertools import chain, groupby, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..errors import MediaError, MissingInputError, OutputError, SettingsError, escape_unprintable, short_repr
+from ..errors import (
+    MediaError,
+    MissingInputError,
+    OutputError,
+    SettingsError,
+    escape_unprintable,
+    pluralize,
+    short_repr,
+)
 from ..media.row_columns import hash_cells
 from ..media.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
@@ -69,7 +77,7 @@ from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.lerobot import convert_episodes
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
-from .tables.precut import PrecutDetector
+from .tables.precut import PrecutDetector, Verdict, may_be_precut
 from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
 
 log = logging.getLogger(__name__)
@@ -81,6 +89,7 @@ PRECUT_MESSAGE = Message(
     "some files are already cut: they are as long as their ranges, which pass their ends, so each is read whole",
     hints=[Hint("{precut} states this for all rows", precut=True)],
 )
+PRECUT_HINT = Hint("if the files are already cut to their rows, {precut} reads them whole", precut=True)
 UNSUPPORTED_SIGNATURES = {
     b"\xd0\xcf\x11\xe0": "an old or encrypted Excel workbook: save it as .xlsx or CSV",
     b"\x1f\x8b": "compressed: unpack it with gunzip",
@@ -318,18 +327,37 @@ class _ListReader:
 
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Yield each row with its video."""
-        for entry in self._follow_moves(self._parse_rows(rows)):
-            video = entry.video
-            if self._precut or self._is_detected_clip(entry):
-                video = Video(video.path, id=video.id)
-            yield _Entry(video, entry.row, entry.columns)
-        self._detector.save()
+        entries = self._follow_moves(self._parse_rows(rows))
+        if self._precut is None:
+            return self._detect_clips(entries)
+        return map(_drop_range, entries) if self._precut else entries
 
-    def _is_detected_clip(self, entry: _Entry) -> bool:
-        if self._precut is not None or not self._detector.is_clip(entry.video.path, entry.video.segment):
-            return False
-        self._warn(PRECUT_MESSAGE)
-        return True
+    def _detect_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        """Stream the entries, until one needs the entire table to decide whether its file is already cut."""
+        detector = self._detector
+        waiting: list[_Entry] = []
+        for entry in entries:
+            path, segment = entry.video.path, entry.video.segment
+            detector.add_row(path, segment)
+            if waiting or may_be_precut(segment, detector.measure_row(path, segment)):
+                waiting.append(entry)
+            else:
+                yield entry
+        unclear = []
+        for entry in waiting:
+            path, segment = entry.video.path, entry.video.segment
+            verdict = detector.judge(path, segment, detector.measure_row(path, segment))
+            if verdict is Verdict.CUT:
+                self._warn(PRECUT_MESSAGE)
+            elif verdict is Verdict.UNCLEAR:
+                unclear.append(escape_unprintable(display_location(path)))
+            yield _drop_range(entry) if verdict is Verdict.CUT else entry
+        detector.save()
+        if unclear:
+            count = pluralize(len(unclear), "row")
+            self._warn(
+                Message("the range does not fit the file in {}, as for {}", count, unclear[0], hints=[PRECUT_HINT])
+            )
 
     def _follow_moves(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Stream the entries, until one needs the entire table to find its video."""
@@ -422,8 +450,11 @@ class _ListReader:
         if "start" in columns and {"end", "length"} & columns.keys():
             return columns
         pair, unknown = inspect_other_columns(rows, columns)
-        if "start" in columns:
-            self._warn("no end or duration column, so each segment extends to the end of its video")
+        if "start" in columns and not self._precut:
+            hints = [PRECUT_HINT] if self._precut is None else []
+            self._warn(
+                Message("no end or duration column, so each segment extends to the end of its video", hints=hints)
+            )
         if unknown and not pair and not self._uses_columns:
             self._warn(f"ignoring unknown columns: {', '.join(unknown)} (for segments: start_seconds, end_seconds)")
         if pair:
@@ -534,6 +565,10 @@ class _ListReader:
             raise SettingsError(Message("{}={}: {}", name, cell, error)) from None
         except (ValueError, ArithmeticError):
             raise SettingsError(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
+
+
+def _drop_range(entry: _Entry) -> _Entry:
+    return entry._replace(video=replace(entry.video, start_seconds=None, end_seconds=None))
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:

@@ -16,6 +16,18 @@ from typing import NamedTuple
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
 MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
 MAX_COMPARED_SERIES = 100
+# A short number within one of these is a day, an hour or a second, and not a camera.
+DATE_OR_TIME = re.compile(
+    r"""(?<!\d)(
+        (19|20)\d\d \D \d\d? \D \d\d? (\D \d\d \D \d\d (\D \d\d)?)?    # 2024-05-01, 2024-05-01_06-30-59
+      | (19|20)\d{6} \D \d\d (?=\D*$)                              # 20240501_06
+      | \d\d? [-_:.h] \d\d [-_:.m] \d\d (\d\d)?                    # 00-00-01, 01.05.2024
+      | \d\d? [-:m] \d\d                                           # 05-01, 0m01
+      | (?<![a-z]{2}) \d+ [.,s] \d{3} (\d{3})?                     # 1.250, but not cam1.250
+      | (day|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) [-_]? \d\d?
+    )(?!\d)""",
+    re.VERBOSE | re.IGNORECASE,
+)
 
 
 class _Series(NamedTuple):
@@ -80,6 +92,11 @@ def _find_frame_number(names: list[list[str]]) -> int | None:
         return None
     camera, frame = varying
     before = names[0][camera - 1]
-    if before == "." or digits[camera] > MAX_CAMERA_DIGITS:
+    if before == "." or digits[camera] > MAX_CAMERA_DIGITS or _is_in_time(names[0], camera):
         return None
     return frame if before[-1:].isalpha() or digits[frame] > MAX_CAMERA_DIGITS else None
+
+
+def _is_in_time(parts: list[str], position: int) -> bool:
+    offset = len("".join(parts[:position]))
+    return any(match.start() <= offset < match.end() for match in DATE_OR_TIME.finditer("".join(parts)))

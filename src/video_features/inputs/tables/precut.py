@@ -1,8 +1,18 @@
-"""Recognizes files that are already cut to their rows, whose times count from the start of the original upload."""
+"""Recognizes files that are already cut to their rows, whose times count from the start of the original upload.
+
+One row is no proof: 5–15 s of a file of 10 s may be a clip, or the last of several windows. So the table decides:
+
+    a.mp4   0–10   5–15      several ranges: not cut
+    b.mp4  30–40             as long as its range, which passes its end: cut, unless most files are not
+    c.mp4   2–12             has only 9 s: cut if most files are
+"""
 
 from __future__ import annotations
 
 import logging
+from collections import Counter, defaultdict
+from enum import Enum, auto
+from functools import cached_property
 from typing import NamedTuple
 
 from ...errors import MediaError
@@ -22,12 +32,22 @@ TOLERANCE_SECONDS = 0.5
 MAX_UNCUT_URLS = 8  # each costs requests, so a table that starts with as many uncut ones is believed
 
 
-def is_precut(segment: Segment, duration: float | None) -> bool:
-    """Return whether a range passes the end of a file that is as long as the range."""
-    if duration is None or segment.end is None:
+class Verdict(Enum):
+    CUT = auto()
+    UNCUT = auto()
+    UNCLEAR = auto()
+
+
+def may_be_precut(segment: Segment | None, duration: float | None) -> bool:
+    """Return whether a range passes the end of its file, and lies beyond it or is at least as long as the file."""
+    if segment is None or not segment.start or segment.end is None or duration is None:
         return False
-    has_same_length = abs(segment.end - segment.start - duration) <= TOLERANCE_SECONDS
-    return has_same_length and segment.end > duration + TOLERANCE_SECONDS
+    is_long_enough = segment.end - segment.start >= duration - TOLERANCE_SECONDS
+    return segment.end > duration + TOLERANCE_SECONDS and (is_long_enough or segment.start >= duration)
+
+
+def _has_length(segment: Segment, duration: float) -> bool:
+    return segment.end is not None and abs(segment.end - segment.start - duration) <= TOLERANCE_SECONDS
 
 
 def get_duration(source: MediaSource) -> float | None:
@@ -50,23 +70,59 @@ class PrecutDetector:
         self._source_fps = source_fps
         self._cache = TableCache(cache_folder() / "durations" / short_hash(table), "files", _Duration)
         self._durations: dict[str, float | None] = {}
+        self._segments = defaultdict[str, set[Segment]](set)
         self._has_found_clip = False
         self._num_urls = 0
         self._measured_archives = set[str]()
 
-    def is_clip(self, path: str, segment: Segment | None) -> bool:
-        if segment is None or not segment.start or segment.end is None:  # no duration satisfies the rule
-            return False
+    def add_row(self, path: str, segment: Segment | None) -> None:
+        if segment is not None:
+            self._segments[path].add(segment)
+
+    def measure_row(self, path: str, segment: Segment | None) -> float | None:
+        """Return the duration of a row's file, or None if it is unknown or cannot matter."""
+        if segment is None or not segment.start or segment.end is None:
+            return None
         if path not in self._durations:
             if is_remote(path):
                 self._num_urls += 1
                 if self._num_urls > MAX_UNCUT_URLS and not self._has_found_clip:
-                    return False
+                    return None
             self._measure_archive(path)
             self._durations[path] = self._look_up(path)
-        is_clip = is_precut(segment, self._durations[path])
-        self._has_found_clip |= is_clip
-        return is_clip
+        self._has_found_clip |= may_be_precut(segment, self._durations[path])
+        return self._durations[path]
+
+    def judge(self, path: str, segment: Segment | None, duration: float | None) -> Verdict:
+        """Decide about a row, once all rows have been added."""
+        if not may_be_precut(segment, duration) or len(self._segments[path]) > 1:
+            return Verdict.UNCUT
+        assert segment is not None and segment.end is not None and duration is not None
+        if _has_length(segment, duration):
+            is_cut = segment.start >= duration or self._votes[Verdict.CUT] >= self._votes[Verdict.UNCUT]
+        else:
+            is_short = duration < segment.end - segment.start
+            is_cut = is_short and self._votes[Verdict.CUT] > self._votes.total() / 2
+        return Verdict.CUT if is_cut else Verdict.UNCLEAR
+
+    @cached_property
+    def _votes(self) -> Counter[Verdict]:
+        """What each file suggests by itself. One whose range starts at 0, or that cannot be read, has no vote."""
+        votes = Counter[Verdict]()
+        for path, segments in self._segments.items():
+            if len(segments) > 1:
+                votes[Verdict.UNCUT] += 1
+                continue
+            (segment,) = segments
+            duration = self.measure_row(path, segment)
+            if duration is None:
+                continue
+            if may_be_precut(segment, duration):
+                votes[Verdict.CUT if _has_length(segment, duration) else Verdict.UNCLEAR] += 1
+            elif not _has_length(segment, duration):
+                votes[Verdict.UNCUT] += 1
+        self.save()
+        return votes
 
     def save(self) -> None:
         self._cache.save()

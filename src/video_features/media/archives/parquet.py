@@ -25,13 +25,13 @@ def list_file_columns(schema: Any) -> list[str]:
     return [column.name for column in structs if {field.name for field in column.type} == {"bytes", "path"}]
 
 
-def find_media_column(schema: Any) -> str | None:
+def find_media_column(schema: Any, kinds: tuple[str, ...] = ("video", "audio")) -> str | None:
     """Return the first column of videos, or else of audio: by its declared type or, without one, by its name."""
     columns = list_file_columns(schema)
     if not columns:
         return None
     features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features", {})
-    for kind in ("video", "audio"):
+    for kind in kinds:
         for name in columns:
             if kind in features.get(name, {}).get("_type", name).lower():
                 return name
