@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -14,8 +15,9 @@ from torch import nn
 from plugins import colour
 from support.media_files import write_video
 from video_features import compare, extract
-from video_features.extraction import ImageTransform
+from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter
+from video_features.inputs.tables.precut import PrecutDetector, Verdict
 from video_features.models import registry
 from video_features.models.base import FrameModel
 from video_features.models.i3d import I3D
@@ -91,6 +93,28 @@ def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: An
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     run(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", **settings)
+
+
+def test_tencrop_without_its_last_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    model = WithHead(nn.Sequential(nn.AdaptiveAvgPool3d(1), nn.Flatten(), nn.Linear(3, 2048)), head=None)
+    monkeypatch.setattr(registry.family("i3d_resnet50"), "build_model", lambda self, path: model)
+    videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 48, 64, 3), np.uint8)) for count in (16, 17)]
+    settings = {"recipe": "ucfcrime-i3d-tencrop", "weights": __file__}
+    run(videos, "i3d_resnet50", tail="drop", **settings)
+    backdate(tmp_path / "out", computed_by=3, skipped_by=3)
+    for expected in ([False, True], [False, False]):
+        outcomes = run(videos, "i3d_resnet50", **settings)
+        assert [outcome.status for outcome in outcomes] == ["skipped", "skipped"]
+        assert ["outdated" in str(outcome.warnings) for outcome in outcomes] == expected
+    assert [len(outcome.features) for outcome in run(videos, "i3d_resnet50", overwrite=True, **settings)] == [1, 2]
+
+
+def test_window_that_was_taken_for_a_clip(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
+    table = write_segments(videos, [["0,0.2", "0.2,0.3"], ["0,0.2", "0.2,1"]])
+    with mock.patch.object(PrecutDetector, "judge", return_value=Verdict.CUT):
+        run(videos, "wide", segments=table)
+    check_outdated(videos, [False, True], "wide", revision=4, segments=table)
 
 
 def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:

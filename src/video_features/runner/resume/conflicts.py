@@ -12,7 +12,14 @@ from ...errors import redact_location
 from ...media.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, Setting, either, join_messages
-from ...outputs.provenance import PYTORCH_I3D_REVISION, OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import (
+    PYTORCH_I3D_REVISION,
+    TENCROP_TAIL_REVISION,
+    OutputMetadata,
+    Provenance,
+    SourceMetadata,
+    is_padded_tencrop,
+)
 from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
 from ...storage.spellings import StoredSpellings, fold_name
@@ -105,11 +112,16 @@ def describe_source_conflict(
     return None
 
 
-def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, source: SourceMetadata) -> str | None:
+def describe_settings_conflict(
+    stored: OutputMetadata, provenance: Provenance, source: SourceMetadata, *, overwrite: bool = False
+) -> str | None:
     """Return an error message if an output has other settings or weights than a run."""
     old, new = stored.provenance.get_compared_settings(), provenance.get_compared_settings()
     if provenance.feature == "i3d" and stored.provenance.revision < PYTORCH_I3D_REVISION:
         new.pop("configuration", None)  # marks an explicit default epsilon, which made no difference then
+    is_corrected = stored.provenance.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(provenance.feature, new)
+    if is_corrected and not overwrite:  # which gives all outputs the same settings again
+        old["tail"] = new["tail"]
     if source.fps is not None:  # set only for stills: a video file has its own frame rate
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):

@@ -45,6 +45,7 @@ from ...outputs.provenance import (
     get_revision,
     has_legacy_i3d_padding,
     has_legacy_pwc_warp,
+    is_padded_tencrop,
 )
 from ...results import Features
 from ...results.vectors import SHOTS
@@ -263,6 +264,29 @@ def _had_other_task(probe: VideoProbe, features: Features) -> bool:
     return bool(languages - {transcriber.vocabulary.get_language(transcriber.language)})
 
 
+def _is_padded_tencrop(extractor: Extractor) -> bool:
+    return is_padded_tencrop(extractor.feature, vars(extractor.settings))
+
+
+def _dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
+    if features.record["settings"].get("tail") == "pad":
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        end = probe.extractor.sampler(source).end_seconds
+        if end is not None and source.segment is not None:
+            end = min(end, source.segment.end or end)
+    return end is None or bool(end - features.end_seconds[-1] > 0.5 / features.fps)
+
+
+def _took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
+    """Whether more of the stored segments start at 0 than the table has now."""
+    num_stored = sum(start == 0 for start, _ in features.record["source"]["segments"])
+    if not num_stored or probe.extractor.table is None or is_remote(probe.task.video.path):
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
+
+
 CORRECTIONS = (
     Correction(2, "it did not pad clips as TensorFlow does", _had_reference_padding),
     Correction(2, Message("it padded frames with black to fill {crop_size}"), _had_padded_crop),
@@ -276,6 +300,13 @@ CORRECTIONS = (
         "it ran a checkpoint of pytorch-i3d with the padding or epsilon of another implementation",
         _may_follow_i3d_checkpoint,
         _has_pytorch_i3d_checkpoint,
+    ),
+    Correction(5, "it dropped the frames after the last full clip", _is_padded_tencrop, _dropped_last_frames),
+    Correction(
+        5,
+        "it read the whole file for a segment that passes its end",
+        lambda extractor: extractor.table is not None,
+        _took_window_for_clip,
     ),
 )
 

@@ -338,7 +338,9 @@ def decide_by_name(
                     Verb.EXTRACT, "saved in another format, or without predictions or preview", match=match
                 )
                 conflict = describe_source_conflict(match, saved, source, content)
-                conflict = conflict or describe_settings_conflict(stored.metadata, provenance, source)
+                conflict = conflict or describe_settings_conflict(
+                    stored.metadata, provenance, source, overwrite=overwrite
+                )
                 conflict = conflict or _describe_column_conflict(saved, source, cells)
                 if conflict and not overwrite:
                     return Action.conflict(OutputError(conflict), match=match)
