@@ -11,7 +11,7 @@ INSTALL := $(INSTALLER) install --constraint constraints.txt
 
 # Further environments: the newest releases, the oldest that pyproject.toml allows, and other platforms.
 NEWEST := .venv-newest
-NEWEST_PYTHON ?= $(PYTHON)
+NEWEST_PYTHON ?= 3.15
 NEWEST_TESTS ?= tests/weights tests/runtimes tests/models
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.10
@@ -22,10 +22,10 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 	tests/extraction/preprocessing/test_device_transform.py::test_matches_cpu_on_real_videos \
 	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
-# The oldest systems that docs/install.md names, and the oldest and newest Python that the workflows use.
+# The oldest systems that docs/install.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
-PYTHON_VERSIONS := 3.10 3.13
+PYTHON_VERSIONS := 3.10 3.11 3.12 3.13 3.14 3.15
 
 # tests/conftest.py says which tests go to the same test process, and in which order.
 # One process for each core, at most three: each may need 3 GB of memory, and with the slow tests 7 GB.

@@ -24,7 +24,7 @@ from filelock import FileLock
 from plugins import install
 from support import published_forms
 from support.network_guard import sitecustomize as network_guard
-from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE
+from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
 from support.x86_colors import convert_as_on_x86
 from video_features import Extractor, load
 from video_features.cli import extract as extract_command
@@ -93,6 +93,14 @@ def skipping_without_symlinks() -> Iterator[None]:
         raise
 
 
+def require_libraries_of_formats(item: pytest.Item) -> None:
+    """Skip a case whose parameters name a format that this Python has no library for."""
+    words = re.findall(r"[a-z0-9]+", item.name.partition("[")[2])
+    for name, library in {"hdf5": "h5py", "otio": "opentimelineio"}.items():
+        if name in words:
+            require(library)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call() -> Generator[None, None, None]:
     with skipping_without_symlinks():
@@ -102,6 +110,7 @@ def pytest_runtest_call() -> Generator[None, None, None]:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
     """Turn the network guard on or off, before fixtures of any scope are set up."""
+    require_libraries_of_formats(item)
     if item.get_closest_marker("downloads"):
         os.environ.pop(network_guard.LOG_VARIABLE, None)
     else:

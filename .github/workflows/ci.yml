@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.10", "3.13"]
+        python: ["3.10", "3.13", "3.15"]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -53,7 +53,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
-        python: ["3.10", "3.13"]
+        python: ["3.10", "3.13", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:

@@ -2,12 +2,15 @@
 
 import errno
 import re
+import sys
 import unicodedata
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
 from .messages import AnyHint, Message, Setting, to_message
 
+# Optional libraries that lag behind Python. On later versions, the extras leave them out.
+NEWEST_PYTHONS = {"h5py": (3, 14), "opentimelineio": (3, 13), "ray": (3, 14)}
 MAX_MESSAGE_CHARACTERS = 300  # of another library's error
 MAX_REPR_CHARACTERS = 100
 # These say something about a file or its name. Any other error number means that the file could not be looked at.
@@ -92,8 +95,17 @@ class WriteError(OutputError):
     """Writing outputs failed, for example because the disk is full."""
 
 
-def missing_extra_message(subject: str | Setting, extra: str) -> str:
-    """Return the message for something that needs an optional dependency."""
+def missing_extra_message(subject: str | Setting, extra: str, library: str | None = None) -> str:
+    """Return the message for something that needs an optional dependency. `library` is the module that is missing."""
+    if library in NEWEST_PYTHONS and sys.version_info[:2] > NEWEST_PYTHONS[library]:
+        newest = ".".join(map(str, NEWEST_PYTHONS[library]))
+        return Message(
+            '{} needs {}, which has wheels only up to Python {}: use that Python, and pip install "video_features[{}]"',
+            subject,
+            library,
+            newest,
+            extra,
+        )
     return Message('{} needs an extra: pip install "video_features[{}]"', subject, extra)
 
 

@@ -14,6 +14,8 @@ from video_features.models.custom.object_digest import hash_object
 
 DIGESTS = {
     (3, 11): "e16fc74532c1e4de 23f7baf96f39b519 5f93e742309c05b9 e2e9ec68ba176eff 41fe45b989b69124 0a21f2f10bba27c1",
+    (3, 14): "e16fc74532c1e4de 6d6bceac869c29c2 0f8a31f18fd533aa 3c805bd16bb948c1 3339dd8f6ab2288e 28d5d56ff9294665",
+    (3, 15): "e16fc74532c1e4de 5fed8caeb9e3b2c2 a24c35df8c4ca11c 02c2205f5c2fb470 9ce5f00a56222e3b 690e6b44d4f2fd97",
 }
 
 

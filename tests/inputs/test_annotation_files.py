@@ -102,7 +102,7 @@ def test_start_without_an_end_names_precut(caplog) -> None:
 @pytest.mark.parametrize(("path", "is_listed"), [("a.mp4", True), ("gone.mp4", False), ("a.wav", False)])
 def test_parquet_list_that_also_holds_audio(path, is_listed, caplog) -> None:
     write_clips("a.mp4")
-    audio = write_audio(Path("a.wav"), np.zeros((1, 800), np.float32), rate=8000)
+    audio = write_audio(Path("a.wav"), np.zeros((800, 1), np.int16))
     row = {"video_path": path, "audio": {"bytes": audio.read_bytes(), "path": "a.wav"}}
     pyarrow.parquet.write_table(pyarrow.Table.from_pylist([row]), "list.parquet")
     (video,) = read_list("list.parquet")

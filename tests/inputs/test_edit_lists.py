@@ -1,4 +1,4 @@
-"""EDL and OpenTimelineIO files, checked against OpenTimelineIO's own adapters."""
+"""EDL and OpenTimelineIO files, checked against OpenTimelineIO's own require("opentimelineio").adapters."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any
 
 import av
 import pytest
-from opentimelineio import adapters, opentime
 
 from support.media_files import gray_frames, write_video
 from support.numbered_frames import cut_before
+from support.platforms import require
 from video_features import SettingsError, convert, extract, read_list
 from video_features.outputs.segments import SegmentRow, render_segments
 
@@ -56,23 +56,25 @@ def test_edl_and_otio_count_from_the_start_timecode(
 ) -> None:
     path, rate = write_with_timecode(tmp_path / name, fps, timecode), float(fps)
     spans = [SegmentRow(str(path), first / rate, stop / rate, fps=rate) for first, stop in ((0, 10), (10, 33))]
-    origin = round(opentime.from_timecode(timecode or "00:00:00:00", rate).value)
+    origin = round(require("opentimelineio").opentime.from_timecode(timecode or "00:00:00:00", rate).value)
     expected = [(origin, 10), (origin + 10, 23)]
 
     edl = render_segments(spans, "edl").decode()
-    assert frame_ranges(adapters.read_from_string(edl, "cmx_3600", rate=rate)) == expected
+    assert frame_ranges(require("opentimelineio").adapters.read_from_string(edl, "cmx_3600", rate=rate)) == expected
     assert ("FCM: DROP FRAME" in edl) == (";" in (timecode or ""))
 
-    timeline = adapters.read_from_string(render_segments(spans, "otio").decode())
+    timeline = require("opentimelineio").adapters.read_from_string(render_segments(spans, "otio").decode())
     available = timeline.find_clips()[0].available_range()
     assert frame_ranges(timeline) == expected and (available.start_time.value, available.duration.value) == (origin, 40)
-    premiere = adapters.read_from_string(adapters.write_to_string(timeline, "fcp_xml"), "fcp_xml")
+    premiere = require("opentimelineio").adapters.read_from_string(
+        require("opentimelineio").adapters.write_to_string(timeline, "fcp_xml"), "fcp_xml"
+    )
     assert [count for _, count in frame_ranges(premiere)] == [10, 23]
 
     # Read back: our own list, and one as an editor writes it, without our comments.
     (tmp_path / "a.edl").write_text(edl)
     assert listed_frames(tmp_path / "a.edl", fps) == [(0, 10), (10, 33)]
-    (tmp_path / "a.edl").write_text(adapters.write_to_string(timeline, "cmx_3600"))
+    (tmp_path / "a.edl").write_text(require("opentimelineio").adapters.write_to_string(timeline, "cmx_3600"))
     assert listed_frames(tmp_path / "a.edl", fps, source_fps=rate) == [(0, 10), (10, 33)]
 
 
@@ -82,8 +84,14 @@ def test_edl_and_otio_count_from_the_start_timecode(
 )
 def test_clips_on_windows_are_named_after_their_file(path: str, url: str, caplog: pytest.LogCaptureFixture) -> None:
     spans = [SegmentRow(path, 1, 2, fps=25)]
-    (edl_clip,) = adapters.read_from_string(render_segments(spans, "edl").decode(), "cmx_3600", rate=25).find_clips()
-    (otio_clip,) = adapters.read_from_string(render_segments(spans, "otio").decode()).find_clips()
+    (edl_clip,) = (
+        require("opentimelineio")
+        .adapters.read_from_string(render_segments(spans, "edl").decode(), "cmx_3600", rate=25)
+        .find_clips()
+    )
+    (otio_clip,) = (
+        require("opentimelineio").adapters.read_from_string(render_segments(spans, "otio").decode()).find_clips()
+    )
     assert edl_clip.name == otio_clip.name == "a b.mp4" and otio_clip.media_reference.target_url == url
     assert otio_clip.available_range().duration.value == 50 and "assumed to be 00:00:00:00" in caplog.text
 

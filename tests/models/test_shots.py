@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import opentimelineio
 import pytest
 import test_embeddinggemma
 import test_hf_video
@@ -20,6 +19,7 @@ from support.edited_film import edited, small_frames
 from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media_files import tones, write_audio, write_video
 from support.memoized_models import memoize_by_input
+from support.platforms import require
 from video_features import convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
 from video_features.extraction.stream_model import StreamModel
@@ -125,7 +125,7 @@ def test_shots_export_to_csv_edl_and_otio(film: Path, tmp_path: Path, monkeypatc
     }
     for format in ("csv", "edl"):
         assert [len(part.features) for part in extract(read_list(files[format]), "colour")] == [20, 29]
-    clips = opentimelineio.adapters.read_from_file(str(files["otio"])).find_clips()
+    clips = require("opentimelineio").adapters.read_from_file(str(files["otio"])).find_clips()
     assert [(clip.source_range.start_time.value, clip.duration().value) for clip in clips] == [(0, 20), (20, 29)]
     assert clips[0].media_reference.target_url == film.as_uri()
 

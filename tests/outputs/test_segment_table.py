@@ -11,10 +11,10 @@ import pandas as pd
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from opentimelineio import adapters
 from pandas._libs.parsers import STR_NA_VALUES
 
 from support.media_files import gray_frames, write_video
+from support.platforms import require
 from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
 from video_features.outputs.segments import parquet, write_segments
 
@@ -195,7 +195,7 @@ def test_table_is_saved_to_and_read_from_object_storage():
 def test_timeline_takes_a_missing_rate_and_end_from_the_video(tmp_path):
     video = write_video(tmp_path / "a.mp4", gray_frames(20), fps=Fraction(10))
     SegmentTable([SegmentRow(str(video), 0.5)]).save(tmp_path / "table.otio")
-    (clip,) = adapters.read_from_file(str(tmp_path / "table.otio")).find_clips()
+    (clip,) = require("opentimelineio").adapters.read_from_file(str(tmp_path / "table.otio")).find_clips()
     start, duration = clip.source_range.start_time, clip.source_range.duration
     assert (start.rate, start.value, duration.value) == (10, 5, 15)
 

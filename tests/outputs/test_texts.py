@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
-import h5py
 import lance
 import numpy as np
 import pytest
@@ -19,6 +18,7 @@ import safetensors.numpy
 
 from plugins import command
 from plugins.dictation import SILENCE, VOCABULARY
+from support.platforms import require
 from support.transcripts import dictation, install_dictation, write_dictation
 from video_features import (
     OutputError,
@@ -87,7 +87,7 @@ def test_other_libraries_read_the_words(recordings: list[Path], tmp_path: Path) 
     assert [text for (text,) in duckdb.sql(query).fetchall()] == words
     table = lance.dataset(tmp_path / "lance/speech/speech.lance").to_table(filter="video = 'talk'")
     assert table["text"].to_pylist() == words
-    with h5py.File(next(tmp_path.glob("hdf5/speech/*.h5"))) as file:
+    with require("h5py").File(next(tmp_path.glob("hdf5/speech/*.h5"))) as file:
         assert file["videos/talk/texts"].asstr()[()].tolist() == words
     arrays = safetensors.numpy.load_file(next(tmp_path.glob("safetensors/speech/*.safetensors")))
     assert json.loads(arrays["talk/texts"].tobytes()) == words

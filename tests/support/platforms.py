@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import ctypes
+import importlib.util
 import os
 import platform
 import signal
 import sys
 from importlib.metadata import version
+from types import ModuleType
 
 import pytest
 from packaging.version import Version
+
+from video_features.errors import NEWEST_PYTHONS
 
 IS_WINDOWS = sys.platform == "win32"
 IS_WINE = IS_WINDOWS and hasattr(ctypes.windll.ntdll, "wine_get_version")
@@ -37,6 +41,17 @@ def is_allowed_name(name: str) -> bool:
 
 def is_older(package: str, first: str) -> bool:
     return Version(version(package)) < Version(first)
+
+
+def lags_behind(library: str) -> bool:
+    return sys.version_info[:2] > NEWEST_PYTHONS[library] and importlib.util.find_spec(library) is None
+
+
+def require(library: str) -> ModuleType:
+    """Import a library, or skip if it has no wheel for this Python. Elsewhere, its absence is a failure."""
+    if lags_behind(library):
+        pytest.skip(f"{library} has no wheel for Python {platform.python_version()}", allow_module_level=True)
+    return importlib.import_module(library)
 
 
 def skip_on_windows(reason: str) -> pytest.MarkDecorator:

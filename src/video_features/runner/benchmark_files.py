@@ -63,7 +63,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
                 "extract other models in another run"
             )
     if any(file.is_shared for file in recipe.files) and importlib.util.find_spec("h5py") is None:
-        raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets"))
+        raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
     crops = {}  # by feature and stream
     for extractor in extractors:
         crops[extractor.feature] = {stream.key: stream.crops for stream in list_outputs(extractor.streams)}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import importlib
 import json
 import logging
 import os
@@ -21,16 +22,15 @@ from typing import Any
 
 import numpy as np
 import pytest
-import ray
 import s3fs
 import torch
 import yaml
-from ray.cluster_utils import Cluster
 
 from plugins import command, install
 from support.changing_archive import encode
 from support.media_files import gray_frames, write_video
 from support.page_examples import read_example
+from support.platforms import require
 from support.s3_server import s3
 from support.servers import Request, serving
 from support.spoken_audio import Recording, download_whisper_tiny, split_words
@@ -58,6 +58,9 @@ from video_features.runtimes import openvino
 from video_features.settings import RunSettings
 
 __all__ = ["s3"]
+
+ray = require("ray")
+Cluster = importlib.import_module("ray.cluster_utils").Cluster
 
 DOCS = Path(__file__).parents[3] / "docs"
 

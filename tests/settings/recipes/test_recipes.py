@@ -16,7 +16,7 @@ import torch
 from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
-from support.platforms import portable
+from support.platforms import portable, require
 from video_features import OutputError, SettingsError, extract, load_features, plan
 from video_features.cli.main import cli
 from video_features.runner.request import Request
@@ -351,7 +351,7 @@ def test_full_steps_transposed_in_a_portable_pickle(frames: int, recipe: Path, t
 
 @pytest.mark.slow
 def test_hdf5_file_follows_the_folder(recipe: Path, tmp_path: Path) -> None:
-    h5py = pytest.importorskip("h5py")
+    h5py = require("h5py")
     recipe.write_text(SMALL_MODEL + 'files: [{path: all.hdf5, arrays: {"{video}/rgb": timm}}]')
     videos, out = tmp_path / "videos", tmp_path / "out"
     path = out / "mine/all.hdf5"

@@ -248,7 +248,7 @@ def _import_format(module: str, name: str) -> Format | DatasetFormat:
     except Exception as error:
         cause = one_line_message(error)
         if isinstance(error, ModuleNotFoundError) and name in FORMAT_EXTRAS:
-            message = missing_extra_message(f"the format {name}", FORMAT_EXTRAS[name])
+            message = missing_extra_message(f"the format {name}", FORMAT_EXTRAS[name], error.name)
             raise SettingsError(f"{message} ({cause})") from None
         raise SettingsError(
             Message("{on_extraction}: cannot be imported ({})", cause, on_extraction=SAVE_PREFIX + name)

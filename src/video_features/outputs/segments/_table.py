@@ -235,5 +235,5 @@ def _load_format(format: str) -> ModuleType:
         try:
             import_module(library)
         except ImportError:
-            raise SettingsError(missing_extra_message(format, extra)) from None
+            raise SettingsError(missing_extra_message(format, extra, library)) from None
     return module

@@ -24,7 +24,7 @@ def import_ray() -> Any:
     try:
         import ray
     except ImportError:
-        raise SettingsError(missing_extra_message(Setting("engine", "ray"), "ray")) from None
+        raise SettingsError(missing_extra_message(Setting("engine", "ray"), "ray", library="ray")) from None
     return ray
 
 
