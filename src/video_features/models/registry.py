@@ -116,7 +116,7 @@ def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
         return cast("type[ModelFamily]", ModuleFamily(module))
     raise SettingsError(
         f"{module.__name__} is registered as the feature {name}, but does not define it; "
-        f'add a subclass of FrameModel, ClipModel or AudioModel with name = "{name}"'
+        f'add a subclass of FrameModel, ClipModel, AudioModel or VideoModel with name = "{name}"'
     )
 
 

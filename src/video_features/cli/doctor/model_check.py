@@ -18,6 +18,7 @@ from ...errors import WeightsError
 from ...extraction import Extractor
 from ...extraction.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
+from ...results import Features
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError, VisualSettings
@@ -28,6 +29,7 @@ from .observed_run import ObservedRun, observe_run
 FPS = 25
 SAMPLE_RATE = 16_000
 TONE_HERTZ = 440
+VIDEO_MODEL_SECONDS = 4
 SPLIT_AUDIO_SECONDS = 3  # for windows of any length; Whisper retries one of 4 s or more if its text skips "speech"
 
 
@@ -57,7 +59,9 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
         extractor = load(feature, device=str(device), **fast_settings)
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, _choose_clip_seconds(extractor))
-        if device == CPU:
+        if not extractor.streams:  # a `VideoModel` has no fast path to check
+            report = ModelReport(_describe_shapes(extractor.extract(clip)))
+        elif device == CPU:
             report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
         else:
             reference = load(feature, device="cpu", runtime="torch", **settings)
@@ -102,10 +106,14 @@ def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
     report.summary += f"; text → {embeddings.shape}"
 
 
+def _describe_shapes(features: Features) -> str:
+    return ", ".join(f"{key} {shape}" for key, shape in features.shapes.items())
+
+
 def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     streams = extractor.all_streams()
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
-    shapes = ", ".join(f"{key} {values.shape}" for key, values in run.features.values.items())
+    shapes = _describe_shapes(run.features)
     if not streams:
         return shapes
     description = f"{models} → {shapes} with {extractor.get_runner(streams[0]).model.runtime.name}"
@@ -133,6 +141,8 @@ def _resolve_model_option(feature: str, options: dict[str, str]) -> dict[str, st
 
 def _choose_clip_seconds(extractor: Extractor) -> float:
     """Return a duration that gives every stream at least one window."""
+    if not extractor.streams:
+        return VIDEO_MODEL_SECONDS
     if extractor.splitting is not None:
         return SPLIT_AUDIO_SECONDS
     if extractor.audio is not None:

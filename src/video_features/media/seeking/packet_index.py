@@ -183,6 +183,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
         return None
     handle, stream, codec = track.container.handle, track.stream, track.codec
     packets = PacketIndex(can_skip_nonreference=codec in NONREFERENCE_CODECS)
+    guard = track.encryption_guard
     parser = NalParser.from_stream(stream)
     displayed = _new_integers()  # packet indices
     durations = _new_integers()  # in ticks
@@ -194,14 +195,15 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     for packet in iter_packets(handle, *streams, ends=None if streams else ends):
         if packet.stream is not stream:
             continue
-        if track.encryption_guard.error_message(packet) is not None:
+        has_side_data = bool(list(packet.iter_sidedata()))  # rare, and much faster than asking for each type
+        if (has_side_data or guard.spans) and guard.error_message(packet) is not None:
             return None
         if not packet.size:
             if is_repeat_packet(packet):
                 return None
             ended = True
             continue
-        if ended or packet.pts is None or packet.is_corrupt or packet.has_sidedata("new_extradata"):
+        if ended or packet.pts is None or packet.is_corrupt or (has_side_data and packet.has_sidedata("new_extradata")):
             return None
         index = len(packets.pts)
         packets.pts.append(packet.pts)

@@ -90,7 +90,7 @@ def _open_class(cls: type) -> str:
 
     if not issubclass(cls, ModelFamily):
         raise SettingsError(
-            f"{cls.__name__} is not a subclass of FrameModel, ClipModel or AudioModel",
+            f"{cls.__name__} is not a subclass of FrameModel, ClipModel, AudioModel or VideoModel",
             hints=["for a PyTorch module, pass an instance"],
         )
     name = getattr(cls, "name", "")

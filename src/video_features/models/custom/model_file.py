@@ -134,7 +134,9 @@ def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
         return requested
     defined = [name for name, cls in families.items() if cls.__module__ == module.__name__]
     if not defined:
-        raise SettingsError(f"{file} defines no model", hints=["add a subclass of FrameModel, ClipModel or AudioModel"])
+        raise SettingsError(
+            f"{file} defines no model", hints=["add a subclass of FrameModel, ClipModel, AudioModel or VideoModel"]
+        )
     # The others are shared base classes. If there are only such, later errors say what they lack.
     complete = [name for name in defined if hasattr(families[name], "name") and not inspect.isabstract(families[name])]
     candidates = complete or defined

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import posixpath
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from itertools import chain
+from itertools import islice
 
 from ...errors import OutputError, SettingsError
-from ...messages import Hint, Message, to_message
+from ...messages import Hint, Message
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
@@ -28,17 +29,6 @@ from ..readers.catalog_entry import CatalogEntry
 from ..readers.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
-
-
-def describe_schema_mismatch(entry: ShardEntry, other: ShardEntry, format: DatasetFormat) -> str:
-    def describe(one: ShardEntry) -> str:
-        return ", ".join(f"{key} {tuple(shape[1:])}" for key, shape in one.metadata.shapes.items())
-
-    cause = (
-        f"{format.name} needs one shape for all time steps, but {entry.name} has {describe(entry)} "
-        f"and {other.name} has {describe(other)}"
-    )
-    return to_message(cause, hints=["use another folder with the format numpy, safetensors, hdf5 or webdataset"])
 
 
 class DatasetSink:
@@ -162,37 +152,51 @@ class DatasetSink:
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
-        if self.format.has_schema and metadata.may_vary_in_shape:
-            self._check_same_schema(entry)
         video = ShardVideo.from_entry(self.record(name, metadata.provenance), entry)
-        with self.storage.atomic_write(video.file) as path:
+        with self._keeping_one_schema(video), self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
         self.get_dataset(metadata.provenance).add_unpacked(video.file)
         result = self._to_lazy_result(video)
         is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
         return result if is_staged else replace(result, features=features)
 
-    def _check_same_schema(self, entry: ShardEntry) -> None:
-        """Raise OutputError unless a video fits the table. `Packer` catches first videos that were written at once."""
+    @contextmanager
+    def _keeping_one_schema(self, video: ShardVideo) -> Iterator[None]:
+        """Raise OutputError unless the video that the block writes has the shapes of the others in its table.
+
+        Two workers may write the first videos at once. Each looks again afterwards, so at least one sees the other.
+        """
+        entry = video.entry
+        if not self.format.has_schema or not entry.metadata.may_vary_in_shape:
+            yield
+            return
         provenance = entry.metadata.provenance
         key = self.get_folder(provenance), provenance.get_fingerprint()
-        if key not in self._first_entries:
-            self._first_entries[key] = self._find_first_entry(provenance) or entry
-        first = self._first_entries[key]
-        if first.schema != entry.schema:
-            raise OutputError(describe_schema_mismatch(entry, first, self.format))
+        first = self._first_entries.get(key)
+        others = [first] if first is not None else islice(self._iter_table_entries(provenance), 1)
+        _check_same_schema(entry, others, self.format)
+        yield
+        if first is None:
+            try:
+                _check_same_schema(entry, self._iter_table_entries(provenance), self.format)
+            except OutputError:
+                self.storage.remove([video.file])
+                raise
+            self._first_entries[key] = entry
 
-    def _find_first_entry(self, provenance: Provenance) -> ShardEntry | None:
-        """Without a manifest, outputs of other settings do not count: `overwrite` replaces them one by one."""
+    def _iter_table_entries(self, provenance: Provenance) -> Iterator[ShardEntry]:
+        """Yield the unpacked videos, and one that is packed."""
+        fingerprint = provenance.get_fingerprint()
+
+        def stays_in_table(entry: ShardEntry) -> bool:  # without a manifest, `overwrite` can change the schema
+            return self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint
+
         dataset = self.get_dataset(provenance)
+        unpacked = filter(None, dataset.read_entries(sorted(dataset.list_unpacked())))
+        yield from filter(stays_in_table, unpacked)
         dataset.shards.refresh()
         packed = (video.entry for video in dataset.shards.iter_videos())
-        unpacked = filter(None, dataset.read_entries(sorted(dataset.list_unpacked())))
-        fingerprint = provenance.get_fingerprint()
-        for entry in chain(packed, unpacked):
-            if self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint:
-                return entry
-        return None
+        yield from islice(filter(stays_in_table, packed), 1)
 
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, DatasetOutput) or output.dataset.format.name != self.format.name:
@@ -243,3 +247,16 @@ class DatasetSink:
 
     def _load(self, name: str, metadata: OutputMetadata) -> Features:
         return self.get_dataset(metadata.provenance).load_by_name(name, metadata)
+
+
+def _check_same_schema(entry: ShardEntry, others: Iterable[ShardEntry], format: DatasetFormat) -> None:
+    def describe(one: ShardEntry) -> str:
+        return ", ".join(f"{key} {tuple(shape[1:])}" for key, shape in one.metadata.shapes.items())
+
+    for other in others:
+        if other.schema != entry.schema:
+            raise OutputError(
+                f"{format.name} needs one shape and type for all time steps, "
+                f"but this video has {describe(entry)} and {other.name} has {describe(other)}",
+                hints=["use another folder with the format numpy, pt, safetensors, hdf5 or webdataset"],
+            )

@@ -21,7 +21,7 @@ from ..base import Sink
 from ..formats import UNPACKED_FORMAT, VideoArrays
 from ..provenance import Provenance
 from .dataset import ShardedDataset, ShardVideo, open_shard
-from .dataset_sink import DatasetSink, describe_schema_mismatch
+from .dataset_sink import DatasetSink
 from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
@@ -79,26 +79,12 @@ class Packer:
             self._shards.set_aside(file)
         count = 0
         for group in self._group_into_shards(everything=everything):
-            if not self._fits_table(group[0].video.entry):
-                continue
             self._write_shard([item.video for item in group], sum(item.stat.size_bytes for item in group))
             self._remove_unpacked({item.video.file: item.stat for item in group})
             count += len(group)
         if everything:
             self._remove_stale()
         return count
-
-    def _fits_table(self, entry: ShardEntry) -> bool:
-        """Two workers may each have written the first video of a `VideoModel`, in different shapes. Warns if so."""
-        if not self._dataset.format.has_schema or not entry.metadata.may_vary_in_shape:
-            return True
-        first = next((video.entry for video in self._shards.iter_videos()), entry)
-        is_replaced = first.metadata.provenance.get_fingerprint() != entry.metadata.provenance.get_fingerprint()
-        if first.schema == entry.schema or is_replaced:
-            return True
-        mismatch = describe_schema_mismatch(entry, first, self._dataset.format)
-        log.warning("Some videos stay in the folder `unpacked`: %s", mismatch)
-        return False
 
     def drop(self, entries: Collection[ShardEntry]) -> None:
         """Remove videos from the dataset, unless they have been written again. Raises OutputError or WriteError."""

@@ -270,7 +270,7 @@ class OutputIndex:
         at_path = self._get_names_near(path).match_recorded(path)
         videos = [video for video in at_path if _is_same_range(video.segment, segment)]
         if len(videos) > 1 and id is not None:
-            with_id = [video for video in videos if any(output.name.endswith(id) for output in video.all_outputs)]
+            with_id = [video for video in videos if any(output.entry.stem == id for output in video.all_outputs)]
             videos = with_id or videos
         return videos[0] if videos else None
 

@@ -113,6 +113,7 @@ class SavedSource:
     path: str = ""
     is_missing: bool = False
     is_former: bool = False  # the video has moved on, and other outputs have its current path
+    row_name: str = ""  # the ID, if several rows of a list name this file, and a model has read other cells in each
 
     @cached_property
     def state(self) -> FileState:
@@ -206,16 +207,18 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
     """
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
+    with_rows = _find_videos_with_several_rows(positions)
     for output in positions:
         if output.stored_metadata is None:
             video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
             video.all_outputs.append(output)
             continue
         metadata = output.stored_metadata.source
-        name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else ""
+        row_name = output.entry.stem if (metadata.path, metadata.segment) in with_rows else ""
+        name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else row_name
         key = metadata.path, metadata.segment, metadata.size_bytes, metadata.modified_ns, name
         if key not in sources:
-            sources[key] = SavedSource(metadata, [])
+            sources[key] = SavedSource(metadata, [], row_name=row_name)
         elif len(metadata.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
             sources[key].metadata = metadata
         sources[key].outputs.append(output)
@@ -225,6 +228,19 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
         for source in video.sources:
             _add_outputs(video, source, positions)
     return [*videos, *without_metadata.values()]
+
+
+def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
+    """Return the paths and time ranges whose outputs differ by ID, as for each question about one video."""
+    first_columns: dict[Hashable, dict[str, str]] = {}
+    found = set()
+    for output in outputs:
+        source = None if output.stored_metadata is None else output.stored_metadata.source
+        if source is not None and source.columns:
+            video = source.path, source.segment
+            if first_columns.setdefault((video, output.model_label), source.columns) != source.columns:
+                found.add(video)
+    return found
 
 
 def _is_named_by_id(metadata: SourceMetadata) -> bool:
@@ -394,6 +410,8 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
     """Compare two sources at one path. A program may save many videos under one temporary path, each with an ID."""
     if not {output.name for output in first.outputs}.isdisjoint(output.name for output in second.outputs):
         return True
+    if first.row_name != second.row_name:
+        return False
     return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
 
 
@@ -433,7 +451,7 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
     one, two = output.metadata, other.metadata
     if not one.source.has_segment(two.source.segment) or one.source.segments != two.source.segments:
         return False
-    if one.provenance.is_approximation_of(two.provenance):
+    if one.source.columns != two.source.columns or one.provenance.is_approximation_of(two.provenance):
         return False
     return _get_output_kind(output) == _get_output_kind(other) and output.contents >= other.contents
 
@@ -457,11 +475,11 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
     for group in _iter_linked_sources(sources):
         group.sort(key=lambda source: (source.is_gone, -len(source.metadata.known_paths)))
         current = group[0]  # preferably one that exists, and then the one that has moved most often
-        by_segment: dict[Segment | None, SavedSource] = {}
+        by_segment: dict[tuple[Segment | None, str], SavedSource] = {}
         for source in group:
             if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
                 continue
-            successor = by_segment.setdefault(source.metadata.segment, source)
+            successor = by_segment.setdefault((source.metadata.segment, source.row_name), source)
             if source.is_gone and successor is not source:
                 successors[source] = successor
             elif source.is_gone:  # a time range that was not extracted again follows its file
