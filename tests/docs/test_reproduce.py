@@ -1,8 +1,12 @@
 """Each script fragment of the guide "Reproduce a paper's features" gives the same array as the command after it."""
 
+import sys
 import wave
+from functools import partial
 from itertools import islice
 from pathlib import Path
+from string import ascii_lowercase
+from types import SimpleNamespace
 
 import av
 import numpy as np
@@ -13,6 +17,7 @@ import transformers
 from doc_examples import blocks, commands, run
 from PIL import Image
 
+import video_features
 from video_features import load_features
 from video_features.cli.demo import packaged_video
 
@@ -20,6 +25,7 @@ pytestmark = pytest.mark.slow
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reproduce.md").read_text(encoding="utf-8")
 SECTIONS = {section.partition("\n")[0]: section for section in PAGE.split("\n### ")[1:]}
+FRAGMENTS = [title for title, section in SECTIONS.items() if "(VideoModel)" not in section]
 FPS = 10
 SMALL = {"hidden_size": 16, "num_attention_heads": 2}
 
@@ -93,7 +99,7 @@ def script_globals(folder):
     }
 
 
-@pytest.mark.parametrize("title", SECTIONS)
+@pytest.mark.parametrize("title", FRAGMENTS)
 def test_command_replaces_fragment(title, script_globals, folder, tmp_path, monkeypatch):
     monkeypatch.chdir(folder)
     (_, fragment), (_, shell) = blocks(SECTIONS[title], "python", "sh")
@@ -109,3 +115,83 @@ def test_command_replaces_fragment(title, script_globals, folder, tmp_path, monk
     assert run([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
     actual = load_features(tmp_path, video=source).embeddings
     np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
+
+
+@pytest.fixture
+def run_file(script_globals, folder, tmp_path, monkeypatch):
+    """Save a section's file, run its command, and return the features by name."""
+    monkeypatch.chdir(folder)
+    monkeypatch.setattr(video_features, "load", partial(video_features.load, weights="resnet.pth"))
+
+    def run_section(title):
+        (_, code), (_, shell) = blocks(SECTIONS[title], "python", "sh")
+        assert len(code.splitlines()) <= 25
+        (words,) = commands(shell)
+        Path(words[2]).write_text(code)
+        assert run([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
+        return {features.name: features for features in video_features.iter_features(tmp_path)}
+
+    return run_section
+
+
+def assert_close(actual, expected):
+    expected = expected.detach().numpy()
+    np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
+
+
+def test_stride(run_file, script_globals):
+    embeddings = script_globals["embed_frames"](script_globals["frames"][:16])
+    assert_close(run_file("A stride of T // 16")["video"].embeddings, embeddings[None])
+    doubled = script_globals["frames"].repeat(2, axis=0)  # 42 frames, so the stride is 2
+    assert_close(video_features.api.load("stride.py").extract(doubled, source_fps=FPS).embeddings, embeddings[None])
+
+
+class Autoencoder(torch.nn.Module):
+    """Has the interface of diffusers' autoencoders, and keeps every fourth frame and every eighth pixel."""
+
+    device = "cpu"
+
+    @classmethod
+    def from_pretrained(cls, name, subfolder):
+        return cls()
+
+    def encode(self, clips):
+        latents = clips[:, :, ::4, ::8, ::8]
+        return SimpleNamespace(latent_dist=SimpleNamespace(mean=latents, std=latents.exp()))
+
+
+def test_autoencoder(run_file, script_globals, monkeypatch):
+    monkeypatch.setitem(sys.modules, "diffusers", SimpleNamespace(AutoencoderKLCogVideoX=Autoencoder))
+    features = run_file("A whole clip through an autoencoder")["video"]
+    pixels = torch.from_numpy(script_globals["frames"][[0, 4, 8, 12, 16], ::8, ::8]).movedim(3, 0)[None] / 255
+    assert_close(features["mean"], 2 * pixels - 1)
+    assert_close(features["std"], (2 * pixels - 1).exp())
+
+
+def test_questions(run_file, script_globals):
+    tokens = [*ascii_lowercase, *(f"{letter}</w>" for letter in ascii_lowercase), "<|startoftext|>", "<|endoftext|>"]
+    tokenizer = transformers.CLIPTokenizer(vocab={token: index for index, token in enumerate(tokens)}, merges=[])
+    processor = transformers.CLIPProcessor(transformers.CLIPImageProcessor(), tokenizer)
+    text_config = {**SMALL, "eos_token_id": tokenizer.eos_token_id}
+    model = transformers.CLIPModel(transformers.CLIPConfig(text_config=text_config, vision_config=SMALL))
+    for part in (processor, model):
+        part.save_pretrained("openai/clip-vit-base-patch32")
+    Path("questions.csv").write_text("path,id,question\nvideo.mp4,who,who rides\nvideo.mp4,where,where is it\n")
+    saved = run_file("A score for each row's question")
+    for name, question in {"who": "who rides", "where": "where is it"}.items():
+        batch = processor(images=list(script_globals["frames"][::FPS]), text=question, return_tensors="pt")
+        assert_close(saved[name].embeddings, model(**batch).logits_per_image)
+        assert saved[name].start_seconds.tolist() == [0, 1, 2]
+
+
+def test_tracked_people(run_file, script_globals):
+    Path("gt.txt").write_text("1,7,11,21,30,60,1,1,1\n3,7,-4,1,30,60,1,1,1\n3,9,201,41,40,80,1,1,0.5\n")
+    Path("videos.csv").write_text("path,tracks\nvideo.mp4,gt.txt\n")
+    features = run_file("An embedding per tracked person")["video"]
+    frames = script_globals["frames"]
+    transform = torchvision.models.ResNet18_Weights.DEFAULT.transforms()
+    transform.resize_size = [224, 224]
+    crops = frames[0, 20:80, 10:40], frames[2, :60, :25], frames[2, 40:120, 200:240]
+    rows = script_globals["resnet"](torch.stack([transform(Image.fromarray(crop).resize((64, 128))) for crop in crops]))
+    assert features["person"].tolist() == [[7, 9]]
+    assert_close(features["embedding"][0], torch.stack([rows[:2].mean(0), rows[2]]))

@@ -177,6 +177,19 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
 
 
 @pytest.mark.slow
+def test_video_model_gets_its_columns_and_resumes(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "motion.py"
+    example = read_example(DOCS / "plugins.md", "Two functions")
+    file.write_text(example.replace("range(0, video.num_frames, round(video.fps))", "[0] * video.columns['count']"))
+    rows = [Video(videos[0], id=f"row{count}", columns={"count": count}) for count in (2, 3)]
+    settings = {"device": "cpu", "engine": "ray", "address": cluster.address, "cpus_per_worker": 1, "workers": 1}
+    for expected_status in ("done", "skipped"):
+        outcomes = list(extract(rows, file, output=tmp_path / "out", **settings))
+        assert [outcome.status for outcome in outcomes] == [expected_status] * 2
+        assert sorted(outcome.features["change"].tolist() for outcome in outcomes) == [[[0]], [[0, 0]]]
+
+
+@pytest.mark.slow
 def test_streamed_list_survives_the_replacement_of_a_node(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, s3: str
 ) -> None:
