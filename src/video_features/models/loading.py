@@ -40,6 +40,7 @@ from . import registry
 from .custom.added_settings import apply_added_settings
 from .custom.base import CustomFeature
 from .custom.identity import tie_to_code, tie_to_results
+from .custom.run_state import noting_writes
 from .lookup import suggesting_feature
 
 log = logging.getLogger(__name__)
@@ -75,7 +76,7 @@ def build_extractors(
                     extractor = extractor.changed(code_digest=feature.digest, vf_model_file=feature.file)
                 built[name] = extractor
             elif isinstance(feature, CustomFeature):
-                with feature.ignoring_own_changes():
+                with noting_writes(feature.identity.containers):
                     extractor = find_outputs(tie_to_code(extractor, feature))
                 tie_to_results(extractor, feature)
                 built[name] = apply_added_settings(extractor)

@@ -173,8 +173,8 @@ class Features(Generic[Array]):
     def embeddings(self) -> Array:
         """The values as float32 (N, …), with int8 rescaled. A tensor if they were loaded with `to="torch"`.
 
-        Each access reads or converts the values again, so assign the result to a variable before a loop. Modifying it
-        never changes a file.
+        A model's own integers, such as token IDs, keep their type. Each access reads or converts the values again, so
+        assign the result to a variable before a loop. Modifying it never changes a file.
 
         Raises:
             SettingsError: There are several arrays, as for I3D. Choose one with `select`.
@@ -185,7 +185,11 @@ class Features(Generic[Array]):
                 f"{self._label} has several arrays, {', '.join(map(repr, self.values))}; "
                 f"choose one: features.select({key!r}).embeddings"
             )
-        return cast(Array, LazyArrays.wrap(self.values).convert(self.read_float32(key)))
+        arrays = LazyArrays.wrap(self.values)
+        array = self.read_float32(key) if key in (self.scales or {}) else arrays.read(key)
+        if not np.issubdtype(array.dtype, np.integer):
+            array = array.astype(np.float32, copy=False)
+        return cast(Array, arrays.convert(array))
 
     @property
     def measures(self) -> dict[str, npt.NDArray[np.float32]]:

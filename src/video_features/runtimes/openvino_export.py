@@ -30,7 +30,8 @@ log = logging.getLogger(__name__)
 
 # Relative to PyTorch's largest output, and absolute for outputs near zero, such as the flow between two equal frames.
 TOLERANCES = (2e-4, 1e-6)
-WARPING_TOLERANCES = (1e-2, 1e-3)  # flow models sample at their own estimates, which amplifies rounding
+LOOSE_TOLERANCES = (1e-2, 1e-3)
+AMPLIFYING_OPERATIONS = ("GridSample", "Round")  # flow models sample at their own estimates, and VGGish quantizes
 MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
 MAX_UNROLLED_BATCH = 64
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
@@ -208,8 +209,8 @@ def _hide_shape(x: Any) -> Any:
 def verify_export(model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
     """Raise RuntimeError if a converted model disagrees with PyTorch. Compile it in fp32: bf16 would hide errors."""
     outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
-    warps = any(node.get_type_name() == "GridSample" for node in model.get_ops())
-    relative, absolute = WARPING_TOLERANCES if warps else TOLERANCES
+    amplifies_errors = any(node.get_type_name() in AMPLIFYING_OPERATIONS for node in model.get_ops())
+    relative, absolute = LOOSE_TOLERANCES if amplifies_errors else TOLERANCES
     for reference, output in zip(expected, outputs, strict=True):
         if np.isfinite(reference).all() and not np.isfinite(output).all():
             raise RuntimeError("its results contain NaN or infinity, unlike PyTorch's")

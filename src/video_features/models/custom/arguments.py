@@ -86,7 +86,7 @@ def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
 
 def _open_class(cls: type) -> str:
     from ..base import ModelFamily, adapt_legacy_constructor  # keeps --help fast
-    from .object_digest import hash_object
+    from .object_digest import identify_model
 
     if not issubclass(cls, ModelFamily):
         raise SettingsError(
@@ -98,7 +98,8 @@ def _open_class(cls: type) -> str:
         return name
     _check_name(name, cls.__name__)
     adapt_legacy_constructor(cls)  # changes the class, so it comes before the digest
-    return CustomFeature(name, lambda: cls, hash_object(cls)[:16])
+    digest, identity = identify_model(cls, {key: item for key, item in vars(cls).items() if not key.startswith("_")})
+    return CustomFeature(name, lambda: cls, digest, identity=identity)
 
 
 def _check_name(name: object, model: str) -> None:

@@ -6,8 +6,7 @@ import pickle
 import site
 import sysconfig
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from ...errors import SettingsError, format_exception
 from ...messages import Hint
 from ...settings import FeatureSettings
+from .run_state import Container
 
 if TYPE_CHECKING:
     from ...outputs.model_signature import ModelSignature
@@ -31,11 +31,13 @@ class ModelIdentity:
         parts: For a model in memory, the digest of each tensor and attribute, by name.
         constants: See `ModelSignature`.
         signatures: What the first process that probed the model has found, by stream and settings.
+        containers: The mutable objects that the digest covers, for `noting_writes`. They stay in this process.
     """
 
     parts: dict[str, str] = field(default_factory=dict)
     constants: str = ""
     signatures: dict[str, ModelSignature] = field(default_factory=dict)
+    containers: list[Container] = field(default_factory=list)
 
 
 class CustomFeature(str):
@@ -45,22 +47,21 @@ class CustomFeature(str):
         load_family: Returns the family. A worker calls it on first use, when it can report an error.
         digest: Changes with the model's code. It is saved with the outputs, and identifies converted models.
         file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
-        ignoring_own_changes: What running the model within this context leaves in globals is no change of the model.
     """
 
     load_family: FamilyLoader
     digest: str
     file: str
     identity: ModelIdentity
-    ignoring_own_changes: Callable[[], AbstractContextManager[None]]
 
-    def __new__(cls, name: str, load_family: FamilyLoader, digest: str, file: str = "") -> CustomFeature:
+    def __new__(
+        cls, name: str, load_family: FamilyLoader, digest: str, file: str = "", identity: ModelIdentity | None = None
+    ) -> CustomFeature:
         feature = super().__new__(cls, name)
         feature.load_family = load_family
         feature.digest = digest
         feature.file = file
-        feature.identity = ModelIdentity()
-        feature.ignoring_own_changes = nullcontext
+        feature.identity = identity or ModelIdentity()
         return feature
 
     @cached_property
@@ -79,8 +80,8 @@ class CustomFeature(str):
                 f"{self} cannot be sent to another process ({format_exception(error)})",
                 hints=[Hint("define it in a file and pass that path, or do not use {devices} and {isolate}")],
             ) from error
-        arguments = str(self), partial(_unpickle_family, pickled), self.digest, self.file
-        return CustomFeature, arguments, {"identity": self.identity}
+        identity = replace(self.identity, containers=[])
+        return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file, identity)
 
 
 def _unpickle_family(pickled_loader: bytes) -> type[ModelFamily]:

@@ -10,16 +10,16 @@ import hashlib
 import inspect
 import logging
 import sys
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 import numpy as np
 
-from .base import is_library_path
+from .base import ModelIdentity, is_library_path
 from .model_file import hash_module_files
+from .run_state import Container, read_original_entries
 from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
 
 log = logging.getLogger(__name__)
@@ -28,14 +28,49 @@ PICKLE_PROTOCOL = 4
 CYCLE = b"cycle"  # stands for an object within its own parts
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
+EntryReader = Callable[[Container], dict[Any, Any]]
+
 
 def hash_object(value: object) -> str:
     """Return a SHA-256 in hex. It covers the user's functions and the globals that they use, and libraries by name."""
     return _ObjectHasher().hash(value).hex()
 
 
+def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, ModelIdentity]:
+    """Return the digest and the identity of a model in memory. A conflict names those `parts` that have changed."""
+    hasher = _ObjectHasher()
+    digest = hasher.hash(model).hex()[:16]
+    constants = hasher.list_graph_constants()
+    return digest, ModelIdentity(
+        containers=list(hasher.containers.values()),
+        parts={name: hasher.hash(part).hex() for name, part in parts.items()},
+        constants=hash_object(constants)[:16] if constants else "",
+    )
+
+
+def list_module_parts(model: Any) -> dict[str, object]:
+    """Return a module's tensors and attributes by name. The attributes of a library's layer are one part together."""
+    import torch
+
+    parts: dict[str, object] = dict(model.state_dict(keep_vars=True))
+    for name, module in model.named_modules():
+        if isinstance(module, torch.fx.GraphModule):  # its attributes may have tensors without data
+            continue
+        prefix = f"{name}." if name else ""
+        state = _get_module_state(vars(module))
+        attributes = {prefix + key: value for key, value in state.items() if not key.startswith("_")}
+        code = [type(module), state.get("_forward_hooks"), state.get("_forward_pre_hooks")]
+        if name and _is_library_class(type(module)):
+            parts[name] = [code, attributes]
+        else:
+            parts |= attributes
+            parts[f"the code, globals or hooks of {name or type(module).__name__}"] = code
+    return parts
+
+
 class _ObjectHasher:
     def __init__(self) -> None:
+        self.containers: dict[int, Container] = {}  # the mutable ones that were read, by id
         self._seen: dict[int, tuple[object, bytes]] = {}  # holds the objects, so that no id is used again
 
     def hash(self, value: Any) -> bytes:
@@ -49,19 +84,35 @@ class _ObjectHasher:
             self._seen[id(value)] = value, digest.digest()
         return self._seen[id(value)][1]
 
+    def list_graph_constants(self) -> list[Any]:
+        """Return the tensors inside the TorchScript graphs that were hashed. Released digests leave them out."""
+        script_class: Any = getattr(sys.modules.get("torch.jit"), "ScriptModule", ())
+        scripts: list[Any] = [value for value, _ in self._seen.values() if isinstance(value, script_class)]
+        constants = []
+        for script in scripts:
+            if hasattr(script, "code_with_constants"):
+                constants += script.code_with_constants[1].const_mapping.values()
+        return constants
+
+    def _read(self, container: Container) -> dict[Any, Any]:
+        self.containers[id(container)] = container
+        return read_original_entries(container)
+
     def _list_parts(self, value: Any) -> list[Any]:
-        if isinstance(value, list | tuple):
+        if isinstance(value, list):
+            return list(self._read(value).values())
+        if isinstance(value, tuple):
             return list(value)
         if isinstance(value, set | frozenset):
             return sorted(map(self.hash, value))
         if isinstance(value, dict):
-            return list(value.items())
+            return list(self._read(value).items())
         if isinstance(value, ModuleType):
             return [value.__name__, hash_module_files(value.__name__)]
         if isinstance(value, type):
             return self._list_class_parts(value)
         if isinstance(value, FunctionType):
-            return _list_function_parts(value)
+            return _list_function_parts(value, self._read)
         if isinstance(value, CodeType):
             return [value.co_code, value.co_consts, value.co_names]
         if isinstance(value, MethodType):
@@ -72,16 +123,16 @@ class _ObjectHasher:
             return [value.fget]
         if isinstance(value, cached_property):
             return [value.func]
-        return _list_instance_parts(value)
+        return _list_instance_parts(value, self._read)
 
     def _list_class_parts(self, cls: type) -> list[Any]:
-        file = getattr(sys.modules.get(cls.__module__), "__file__", None)
-        is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
-        if is_installed or cls.__module__ == "builtins":
+        if _is_library_class(cls):
             return [cls.__qualname__]
         # Python adds attributes such as `__slotnames__` when a class is used.
         members = {
-            name: item for name, item in vars(cls).items() if not name.startswith("__") or inspect.isfunction(item)
+            name: item
+            for name, item in self._read(cls).items()
+            if not name.startswith("__") or inspect.isfunction(item)
         }
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
             stable = make_stable_dataclass(cls)
@@ -91,22 +142,26 @@ class _ObjectHasher:
         return [cls.__bases__, sorted(members.items())]
 
 
+def _is_library_class(cls: type) -> bool:
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
+    return is_installed or cls.__module__ == "builtins"
+
+
 def _is_generated(member: object) -> bool:
     return inspect.isfunction(member) and inspect.unwrap(member).__code__.co_filename == "<string>"
 
 
-def _list_function_parts(function: FunctionType) -> list[Any]:
-    captured = []
-    for cell in function.__closure__ or ():
-        with suppress(ValueError):  # not assigned yet
-            captured.append(cell.cell_contents)
+def _list_function_parts(function: FunctionType, read: EntryReader) -> list[Any]:
+    captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
     if is_library_path(code.co_filename):
         return [function.__qualname__, captured]
+    namespace = read(function.__globals__)
     used = []
     for instruction in iter_instructions(code):
         if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
-            used.append(function.__globals__.get(instruction.argval))
+            used.append(namespace.get(instruction.argval))
         elif instruction.opname == "IMPORT_NAME":
             used.append(hash_module_files(instruction.argval))
     return [code, function.__defaults__, function.__kwdefaults__, captured, used]
@@ -120,7 +175,7 @@ def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
             yield from iter_instructions(constant)
 
 
-def _list_instance_parts(value: Any) -> list[Any]:
+def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
         dense = value.dequantize() if value.is_quantized else value.detach().to_dense()
@@ -133,7 +188,7 @@ def _list_instance_parts(value: Any) -> list[Any]:
         state = _get_module_state(vars(value))
         return [type(value).forward, constants, [state[name] for name in MODULE_TABLES]]
     if torch is not None and isinstance(value, torch.nn.Module):
-        return [type(value), _get_module_state(vars(value))]
+        return [type(value), _get_module_state(read(vars(value)))]
     if isinstance(value, np.ndarray) and not value.dtype.hasobject:
         return [str(value.dtype), value.shape, hashlib.sha256(value.tobytes()).digest()]
     try:
@@ -141,6 +196,10 @@ def _list_instance_parts(value: Any) -> list[Any]:
     except Exception as error:  # such as a lock or an open file
         log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
         return [type(value)]
+    attributes = getattr(value, "__dict__", None)
+    had_no_attributes = isinstance(attributes, dict) and not read(attributes)
+    if had_no_attributes and attributes and reduced[2:3] == (attributes,):
+        reduced = (*reduced[:2], None, *reduced[3:])  # as before a forward pass gave it some
     if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":
         reduced = (*reduced[:2], get_stable_state(value), *reduced[3:])
     return [type(value), reduced, getattr(value, "__wrapped__", None)]  # `functools.cache` reduces to a name

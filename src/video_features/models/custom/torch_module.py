@@ -26,7 +26,8 @@ from ...weights import Weights
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
 from .base import CustomFeature
 from .module_copy import copy_module, register_in_process
-from .object_digest import hash_object
+from .object_digest import hash_object, identify_model, list_module_parts
+from .run_state import noting_writes
 
 log = logging.getLogger(__name__)
 
@@ -127,17 +128,19 @@ def wrap_module(
         module = snapshot.module
         if isinstance(transform, nn.Module):
             transform = _take_snapshot(transform).module
-        digest = hash_object([module, transform])[:16]
-        preprocess = partial(_transform_audio, transform) if takes_audio else _adapt_frame_transform(transform)
-        if takes_clips and transform is not None:
-            _warn_if_temporal(transform)
+        digest, identity = identify_model([module, transform], {**list_module_parts(module), "transform": transform})
+        with noting_writes(identity.containers):
+            preprocess = partial(_transform_audio, transform) if takes_audio else _adapt_frame_transform(transform)
+            if takes_clips and transform is not None:
+                _warn_if_temporal(transform)
     base: type[ModelFamily] = _FrameModule
     if takes_clips:
         base = _ClipModule
     elif takes_audio:
         base = _AudioModule
     weights = WeightsInMemory(sha256=hash_object(module.state_dict()))
-    return CustomFeature(name, partial(_create_family, base, name, snapshot, preprocess, weights), digest)
+    load_family = partial(_create_family, base, name, snapshot, preprocess, weights)
+    return CustomFeature(name, load_family, digest, identity=identity)
 
 
 def _create_family(

@@ -1,0 +1,234 @@
+"""What the probe finds out about a user's model, and the outputs and settings that such a model gets."""
+
+import argparse
+import random
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+import test_custom_models as custom
+import torch
+from test_custom_models import COLOR, CPU, FRAMES, MEANS, PIXELS, assert_close, embed, make_module, run_cell, save
+from torch import nn
+from torchvision.transforms import v2
+
+from support.media_files import write_audio
+from video_features import SettingsError, load, load_features, plan
+
+project = custom.project
+
+BRIGHTEST = FRAMES.reshape(8, -1, 3).argmax(1)
+APPLY = """
+from torch import nn
+
+class Apply(nn.Module):
+    def __init__(self, function, net=None):
+        super().__init__()
+        self.function, self.net = function, net
+
+    def forward(self, batch):
+        return self.function(batch) if self.net is None else self.function(self.net, batch)
+"""
+Apply = run_cell(APPLY)["Apply"]  # workers cannot import this file
+
+
+def mean_color(batch):
+    return batch.flatten(2).mean(2)
+
+
+def color_and_ids(batch):
+    return {"color": mean_color(batch), "ids": batch.flatten(2).argmax(2) + 2**40, "peak": batch.flatten(1).amax(1)}
+
+
+@pytest.mark.parametrize("dtype", ["float32", "float16", "int8"])
+def test_dictionary_keeps_its_keys_and_integers(dtype):
+    save(Apply(color_and_ids), dtype=dtype, normalize=True, batch_size=3)
+    features = load_features("out", video="frames")
+    assert features.select("ids").embeddings.tolist() == (BRIGHTEST + 2**40).tolist()
+    assert features.values["color"].dtype == dtype
+    unit_colors = MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True)
+    np.testing.assert_allclose(features.select("color").embeddings, unit_colors, atol=0.005)
+    np.testing.assert_allclose(features.select("peak").embeddings, FRAMES.max((1, 2, 3)) / 255, atol=0.001)
+
+
+def test_mean_of_integers_is_reported(caplog):
+    assert_close(embed(Apply(lambda batch: batch.flatten(2).argmax(2)), per="video"), [BRIGHTEST.mean(0)])
+    assert "averaged" in caplog.text
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_dictionary_is_converted_at_the_size_of_the_video(runtime):
+    model = Apply(lambda batch: {"half": batch[:, :, ::2], "color": mean_color(batch)})
+    features = load(model, device="cpu", runtime=runtime).extract(FRAMES, source_fps=4)
+    assert features.record["runtime"]["module"].startswith("openvino")
+    assert_close(features.values["half"], PIXELS[:, :, ::2] / 255)
+    assert_close(features.values["color"], MEANS)
+
+
+@pytest.mark.parametrize("key", ["fps", "../color"])
+def test_unusable_key_is_refused(key):
+    with pytest.raises(SettingsError, match="rename it"):
+        embed(Apply(lambda batch: {key: mean_color(batch)}))
+
+
+def test_first_clip_and_padded_audio():
+    assert_close(embed(Apply(mean_color), stack_size=3, first_clip=True), [MEANS[:3].mean(0)])
+    audio = write_audio(Path("a.wav"), np.full((24_000, 1), 2**14, np.int16))
+    assert_close(load(nn.AdaptiveAvgPool1d(1), sample_rate=16_000, tail="pad", **CPU).extract(audio), [[0.5], [0.25]])
+
+
+def test_file_gets_normalize_unless_it_has_its_own():
+    assert custom.run("extract", "color.py", "frames", *custom.OPTIONS, "--normalize").exit_code == 0
+    assert_close(load_features("out", video="frames").embeddings, MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True))
+    own = "    class Settings(FrameSettings):\n        normalize: bool = setting(False, 'Of the pixels.')\n"
+    Path("color.py").write_text("from video_features.settings import FrameSettings, setting" + COLOR + own)
+    assert_close(embed("color.py", normalize=True), MEANS)
+
+
+def test_transform_of_a_class_may_return_float64():
+    family = run_cell(COLOR)["Color"]
+    family.transform = staticmethod(lambda frame: frame.transpose(2, 0, 1) / 255)
+    family.build_model = lambda self, checkpoint: make_module()
+    assert_close(embed(family), make_module().eval()(PIXELS / 255))
+
+
+def test_model_may_cast_its_input_to_half():
+    model = Apply(lambda net, batch: net(batch.half()), make_module().half())
+    np.testing.assert_allclose(embed(model), make_module().eval()(PIXELS / 255).detach(), atol=1e-3)
+
+
+class RunningSum(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("total", torch.zeros(1, 3))
+
+    def forward(self, frame):
+        return self.total.add_(mean_color(frame)).clone()
+
+
+class ChangeSinceFirstFrame(nn.Module):
+    first = None
+
+    def forward(self, frame):
+        if self.first is None:
+            self.first = mean_color(frame)
+        return mean_color(frame) - self.first
+
+
+@pytest.mark.parametrize(
+    ("cls", "expected"), [(RunningSum, MEANS.cumsum(0)), (ChangeSinceFirstFrame, MEANS - MEANS[0])]
+)
+def test_state_is_reported_and_has_no_trace_of_the_probe(cls, expected, caplog):
+    extractor = load(cls(), **CPU)
+    assert_close([extractor.extract([frame], source_fps=1).embeddings[0] for frame in FRAMES], expected)
+    assert caplog.text.count("keeps a state") == 1
+
+
+@pytest.mark.parametrize(
+    ("function", "settings", "warning"),
+    [
+        (lambda batch: mean_color(batch) + torch.rand(3), {}, "samples"),
+        (mean_color, {"transform": lambda image: image.rotate(90 * (random.random() < 0.1))}, "transform is random"),
+        (mean_color, {"transform": v2.UniformTemporalSubsample(2), "stack_size": 4}, "single frames"),
+    ],
+)
+def test_model_with_a_warning_still_resumes(function, settings, warning, caplog):
+    assert [save(Apply(function), **settings).status for _ in range(2)] == ["done", "skipped"]
+    assert warning in caplog.text
+
+
+def test_ordinary_transform_gets_no_warning(caplog):
+    embed(Apply(mean_color), transform=v2.Compose([v2.RandomHorizontalFlip(0), v2.Resize(8)]), stack_size=4)
+    assert "WARNING" not in caplog.text
+
+
+def test_class_with_a_dimension_is_probed_too(caplog):
+    family = run_cell(COLOR + "    dimension = 3")["Color"]
+    family.build_model = lambda self, checkpoint: Apply(lambda batch: mean_color(batch).flip(0))
+    assert_close(embed(family, batch_size=4), MEANS)
+    assert "batches of one" in caplog.text
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_edited_config_file_is_another_model(runtime):
+    Path("color.py").write_text(COLOR.replace("nn.AdaptiveAvgPool2d", "getattr(nn, Path('pool.txt').read_text())"))
+    Path("pool.txt").write_text("AdaptiveAvgPool2d")
+    assert_close(save("color.py", runtime=runtime).features.embeddings, MEANS)
+    Path("pool.txt").write_text("AdaptiveMaxPool2d")
+    assert "other results" in save("color.py", runtime=runtime).reason
+    assert_close(embed("color.py", runtime=runtime), FRAMES.max((1, 2)) / 255)
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_rounding_is_no_change(format):
+    model = Apply(lambda batch: mean_color(batch) * float(Path("gain.txt").read_text()))
+    for gain, status in [("1", "done"), ("1.0001", "skipped"), ("1.01", "failed")]:
+        Path("gain.txt").write_text(gain)
+        assert save(model, format=format).status == status
+
+
+def test_dry_run_downloads_nothing_for_the_probe():
+    source = COLOR.replace('path=Path("color.pth").absolute()', 'url="not-served://color.pth"')
+    (planned,) = plan("frames", run_cell(source + "    dimension = 3")["Color"], source_fps=4)
+    assert planned.shapes == {"color": {"color": (8, 3)}}
+
+
+def test_conflict_names_what_differs():
+    def build(job=0, shift=0):
+        model = Apply(lambda net, batch: net(batch), make_module())
+        model.args = argparse.Namespace(job=job)
+        model.net[1].running_mean += shift
+        return model
+
+    save(build())
+    assert "changed: args)" in save(build(job=1)).reason
+    assert "changed: net.1.running_mean)" in save(build(shift=1)).reason
+    assert "changed: transform)" in save(build(), transform=v2.Resize(8)).reason
+
+
+@pytest.mark.skipif(not hasattr(torch.jit, "freeze"), reason="this PyTorch has no TorchScript")
+@pytest.mark.filterwarnings("ignore:.*torch.jit")
+def test_slightly_other_weights_in_frozen_torchscript():
+    for shift, status in [(0, "done"), (0, "skipped"), (1e-6, "failed")]:
+        model = make_module().eval()
+        model[0].bias.data += shift
+        assert save(torch.jit.freeze(torch.jit.script(model))).status == status
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["state['last'] = x", "seen.append(x)", "global last; last = x; last.sum()", "box.last = x", "Box.last = x"],
+)
+def test_what_a_run_leaves_in_globals_is_no_change(statement):
+    cell = run_cell(
+        "class Box: ...\n"
+        "state, seen, last, box = {'gain': 1}, [], None, Box()\n"
+        f"def compute(x): {statement}; return state['gain'] * x.mean((2, 3))"
+    )
+    model = Apply(cell["compute"])
+    assert [save(model).status for _ in range(3)] == ["done", "skipped", "skipped"]
+    cell["state"]["gain"] = 1.000001
+    assert save(model).status == "failed"
+
+
+@pytest.mark.slow
+def test_worker_does_not_run_with_another_config(monkeypatch):
+    Path("color_net.py").write_text("GAIN = 1")
+    monkeypatch.syspath_prepend(Path.cwd())
+    model = Apply(run_cell("import color_net\ncompute = lambda x: color_net.GAIN * x.mean((2, 3))")["compute"])
+    sys.modules["color_net"].GAIN = 2
+    with pytest.raises(SettingsError, match="worker process"):
+        save(model, isolate=True)
+
+
+@pytest.mark.slow
+def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor():
+    import transformers
+
+    sizes = {"hidden_size": 8, "num_hidden_layers": 2, "num_attention_heads": 2, "intermediate_size": 8}
+    vit = transformers.ViTModel(transformers.ViTConfig(**sizes, image_size=16, patch_size=8)).eval()
+    processor = transformers.ViTImageProcessor(size={"height": 16, "width": 16})
+    model = Apply(lambda vit, batch: vit(batch, output_hidden_states=True).hidden_states[1][:, 0], vit)
+    expected = model(processor(list(FRAMES), return_tensors="pt").pixel_values)
+    assert_close(save(model, transform=processor, isolate=True).features.embeddings, expected)
