@@ -166,7 +166,6 @@ def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: np
     [
         ("resnet", {"pool": "cls"}, "has no class token; give mean or tokens"),
         ("vit", {"pool": "step"}, "unknown pool 'step'"),
-        ("vit", {"layer": 1}, "layer=1 needs a pool: mean, cls, tokens"),
         ("vit", {"pool": "mean", "layer": 3}, "layer=3: the model has 2 layers"),
         ("vit", {"show_pred": True, "pred_texts": ("rain",)}, "has a fixed set of classes"),
     ],

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
-from ..extraction.layers.selection import ModelStructure, OutputSelection, TokenShape
+from ..extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..messages import Message
@@ -190,7 +190,7 @@ class HfAudio(TransformersModel, AudioModel):
             self._selection = self._selection.for_time_steps(name)
         if has_steps and self._selection.has_layers:
             self._layers = self._selection.resolve_layers(info["layers"], first=0)
-            self.dimension = self._selection.get_shape([TokenShape((), info["width"])] * len(self._layers), name)
+            self.dimension = self._selection.get_shape([TokenLayout((), info["width"])] * len(self._layers), name)
         self.has_text_encoder = self.is_normalized = info["type"] == "clap"
         load_extractor = partial(self.checkpoint.load_processor, "AutoFeatureExtractor")
         self.transform = build_extractor_transform(info["transform"], load_extractor)  # type: ignore[assignment]

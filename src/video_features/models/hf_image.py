@@ -9,9 +9,7 @@ checkpoint's own processor. See https://github.com/huggingface/transformers.
 
 from __future__ import annotations
 
-import math
 import re
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,12 +17,12 @@ from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields
-from ..extraction.layers.selection import OutputSelection, TokenShape
+from ..extraction.layers.selection import OutputSelection
 from ..messages import Message, to_message
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
-from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings
+from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings, check_pooled_shape
 from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
@@ -138,10 +136,10 @@ class HfImage(TransformersModel, FrameModel):
             selection = OutputSelection(pool="embedding" if self.has_text_encoder else None)
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
-        self._shapes = [_infer_token_shape(output.shape, size, info["patch"]) for output in self._outputs]
-        self.pool = selection.pool or ("cls" if self._shapes[0].has_class_token else "mean")
+        layouts = [output.layout for output in self._outputs]
+        self.pool = selection.pool or ("cls" if layouts[0].class_indices else "mean")
         self._selection = replace(selection, pool=self.pool)
-        self.dimension = self._selection.get_shape(self._shapes, name)
+        self.dimension = check_pooled_shape(layouts, self._selection, name)
         self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default
         if info["type"] not in TESTED_TYPES and settings.selection.is_default:
             self.warn_untested(info["class_name"] or info["type"], DEFAULT_OUTPUTS[self.pool])
@@ -159,9 +157,7 @@ class HfImage(TransformersModel, FrameModel):
             from ._transformers.modeling_transformers import ImageClassifier, load
 
             return ImageClassifier(load(checkpoint, self.checkpoint.folder))
-        grids = [shape.grid for shape in self._shapes]
-        options = {"selection": self._selection, "outputs": self._outputs, "grids": grids}
-        return self.load_encoder("VisualEncoder", checkpoint, **options)
+        return self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
 
 
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:
@@ -180,29 +176,10 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     class_name = (config.architectures or [""])[0]
     if "Detection" in class_name:  # some detectors do return tokens, but these include object queries
         raise SettingsError(_explain_unsupported(checkpoint.name, class_name))
-    vision = getattr(config, "vision_config", config)
-    patch = getattr(vision, "patch_size", None)
     return {
         "type": config.model_type,
         "class_name": class_name,
         "has_text_encoder": hasattr(get_model_class(config), "get_image_features"),
-        "patch": patch if isinstance(patch, int) else None,
         "labels": get_class_labels(config, "ImageClassification"),
         **inspect_image_processor(checkpoint.load_processor("AutoImageProcessor")),
     }
-
-
-def _infer_token_shape(shape: Sequence[int], size: tuple[int, int], patch: int | None) -> TokenShape:
-    """Find the patch grid (h', w') and the class token in an `EncoderOutput` for images of `size`.
-
-    `patch` is the patch size in pixels, if known. Hierarchical models merge patches, and so have fewer tokens.
-    """
-    if len(shape) == 1:
-        return TokenShape((), shape[0])
-    tokens, channels = shape
-    height, width = size
-    if patch is not None and (height // patch) * (width // patch) <= tokens:
-        grid = height // patch, width // patch
-        return TokenShape(grid, channels, has_class_token=tokens > math.prod(grid))
-    side = math.sqrt(height * width / tokens)
-    return TokenShape((round(height / side), round(width / side)), channels)

@@ -10,8 +10,7 @@ https://github.com/huggingface/transformers.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,14 +18,14 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
-from ..extraction.layers.selection import OutputSelection, TokenShape
+from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..settings.sampling_choices import list_unused_settings
 from ..weights import Weights
 from ._library_transforms import get_input_size
-from ._patches import PATCH_STRUCTURE
-from ._transformers import OWN_MODEL_HINT
+from ._patches import PATCH_STRUCTURE, check_pooled_shape
+from ._transformers import OWN_MODEL_HINT, EncoderOutput
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 from .base import ClipModel
@@ -108,7 +107,7 @@ class EncoderTraits:
     """Properties of an architecture that its config does not declare."""
 
     fps: Callable[[int], float] | None = None  # clip length → the authors' sampling rate, usually for Kinetics-400
-    space_first: bool = False  # whether tokens are ordered (h', w', T') instead of (T', h', w')
+    has_class_token: bool = False  # spares the default output a trace of the tokens
     has_text_encoder: bool = False
 
     @property
@@ -123,8 +122,9 @@ ENCODER_TRAITS = {
     "vjepa2": EncoderTraits(lambda frames: 15),
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
-    "timesformer": EncoderTraits(lambda frames: (frames - 1) * 30 / 255, space_first=True),
-    "vivit": EncoderTraits(lambda frames: 12.5),  # every 2nd at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1)
+    "timesformer": EncoderTraits(lambda frames: (frames - 1) * 30 / 255, has_class_token=True),
+    # Every 2nd at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1)
+    "vivit": EncoderTraits(lambda frames: 12.5, has_class_token=True),
     # Spread over 10 s (videoprism, colabs; VideoX, X-CLIP/datasets/build.py)
     "videoprism_vision_model": EncoderTraits(lambda frames: frames / 10),
     "videoprism": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
@@ -194,13 +194,13 @@ class HfVideo(TransformersModel, ClipModel):
     name = "hf_video"
     card = CARD
     weights = CHECKPOINTS
+    structure = PATCH_STRUCTURE
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
-        self.structure = replace(PATCH_STRUCTURE, space_first=self.traits.space_first)
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
         selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
@@ -214,9 +214,12 @@ class HfVideo(TransformersModel, ClipModel):
         size = get_input_size(self.transform, info["size"])
         explain = partial(_explain_unsupported, frames, info["frames"])
         self._selection = selection
-        self._outputs = checkpoint.select_outputs([3, frames, *size], selection, explain)
-        self._shapes = [_infer_token_shape(output.shape, max(1, frames // tubelet), size) for output in self._outputs]
-        self.dimension = selection.get_shape(self._shapes, checkpoint.name)
+        is_declared = info["type"] in ENCODER_TRAITS and selection == OutputSelection(pool="mean")
+        self._outputs = checkpoint.select_outputs([3, frames, *size], selection, explain, traces=not is_declared)
+        if is_declared and self.traits.has_class_token:
+            self._outputs = [EncoderOutput(replace(self._outputs[0].layout, start=1))]
+        self._outputs = [_with_time_axis(output) for output in self._outputs]
+        self.dimension = check_pooled_shape([output.layout for output in self._outputs], selection, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
         if is_untested:
@@ -239,9 +242,13 @@ class HfVideo(TransformersModel, ClipModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        grids = [shape.grid for shape in self._shapes]
-        options = {"selection": self._selection, "outputs": self._outputs, "grids": grids}
-        return self.load_encoder("VisualEncoder", checkpoint, space_first=self.traits.space_first, **options)
+        return self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
+
+
+def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
+    """The tokens of a single frame have the grid (1, h, w)."""
+    layout = output.layout
+    return output._replace(layout=replace(layout, grid=(1, *layout.grid))) if len(layout.grid) == 2 else output
 
 
 def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
@@ -304,14 +311,3 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         "labels": get_class_labels(config, "Classification") if config.model_type in CLASSIFIER_TYPES else None,
         **inspect_image_processor(checkpoint.load_processor(*VIDEO_PROCESSORS)),
     }
-
-
-def _infer_token_shape(shape: Sequence[int], steps: int, size: tuple[int, int]) -> TokenShape:
-    """Find the token grid (T', h', w') and the class token in an `EncoderOutput` for frames of `size`."""
-    if len(shape) == 1:
-        return TokenShape((), shape[0])
-    tokens, channels = shape
-    height, width = size
-    patch = math.sqrt(height * width / (tokens // steps))
-    has_class_token = tokens % steps == 1
-    return TokenShape((steps, round(height / patch), round(width / patch)), channels, has_class_token)

@@ -2,8 +2,10 @@
 
     selection.py         the settings as one value, the resulting shapes, and the combinations that are refused
     selected_streams.py  changes the streams of any extractor to return the selection
-    tracing.py           finds the selected submodules and the layout of their outputs, once per model
-    pooling.py           the forward pass that collects and pools them
+    tracing.py           the passes of the probe that find the selected tensors and their layout
+    final_pooling.py     which tensor is the last feature map
+    positions.py         where a token lies in the frame
+    pooling.py           the forward pass that collects and pools the tensors
 
-Only the last two import PyTorch.
+The first two do not import PyTorch.
 """

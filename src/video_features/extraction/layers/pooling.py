@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import adaptive_avg_pool2d
+from torch.overrides import TorchFunctionMode
 
-from .selection import ModuleOutput, OutputSelection
+from ...errors import SettingsError
+from ...runtimes.base import iter_leaves
+from .selection import OutputSelection, Tap, TokenLayout, TracedOutputs
+
+T = TypeVar("T")
 
 
 class LayerTokens(NamedTuple):
@@ -49,12 +55,38 @@ def _count_leading_axes(selection: OutputSelection) -> int:
     return 2 if selection.pool == "step" else 1
 
 
-def unflatten_patches(patches: Tensor, grid: Sequence[int], *, space_first: bool) -> Tensor:
-    """(B, …, D) → (B, *grid, D). With `space_first`, the patches are in the order (h, w, T)."""
-    if not space_first:
-        return patches.reshape(patches.shape[0], *grid, -1)
-    steps, height, width = grid
-    return patches.reshape(patches.shape[0], height, width, steps, -1).permute(0, 3, 1, 2, 4)
+def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection) -> LayerTokens:
+    """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it."""
+    by_input = output.unflatten(layout.batch_axis, (-1, layout.fold)).movedim(layout.batch_axis, 0)
+    channel_axis = 1 + layout.channel_axis % output.dim()
+    tokens = by_input.movedim(channel_axis, -1).flatten(1, -2)  # (B, n, D)
+    if not layout.grid:
+        return LayerTokens(tokens[:, 0])
+    if selection.pool == "cls":
+        return LayerTokens(tokens, torch.stack([tokens[:, index] for index in layout.class_indices]).mean(0))
+    if layout.order is None:
+        patches = tokens[:, layout.start :]
+    elif tokens.shape[1] == len(layout.order) + len(layout.class_tokens) + len(layout.other_tokens):
+        patches = tokens[:, list(layout.order)]
+    else:
+        raise SettingsError("the number of tokens changes between inputs", hints=["give the inputs a fixed length"])
+    if selection.pool in ("tokens", "step"):
+        patches = patches.unflatten(1, (-1, *layout.grid[1:]))  # the length of audio may vary
+    return LayerTokens(patches)
+
+
+def list_tensors(value: Any) -> list[Tensor]:
+    """Return the tensors in nested lists, tuples and mappings."""
+    if isinstance(value, Mapping):
+        value = list(value.values())
+    if isinstance(value, (list, tuple)):
+        return [tensor for item in value for tensor in list_tensors(item)]
+    return [value] if isinstance(value, Tensor) else []
+
+
+def get_largest_tensor(tensors: Sequence[Tensor]) -> Tensor:
+    """Return the main argument of a call, as opposed to a query or a mask."""
+    return max(tensors, key=Tensor.numel)
 
 
 def get_first_tensor(output: Any) -> Tensor | None:
@@ -66,64 +98,95 @@ def get_first_tensor(output: Any) -> Tensor | None:
     return output if isinstance(output, Tensor) else None
 
 
+def describe_input_size(batch: Any) -> list[list[int]]:
+    return [list(tensor.shape[1:]) for tensor in iter_leaves(batch)]
+
+
+class FunctionInterceptor(TorchFunctionMode):
+    """Replaces this thread's calls of PyTorch's functions with `intercept(name, tensor arguments, call)`."""
+
+    def __init__(self, intercept: Callable[[str, Sequence[Tensor], Callable[[], Any]], Any]) -> None:
+        super().__init__()
+        self._intercept = intercept
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        call = partial(function, *args, **(kwargs or {}))
+        return self._intercept(getattr(function, "__name__", ""), list_tensors([args, kwargs]), call)
+
+
 class _AllCapturedError(Exception):
     """Ends a forward pass early."""
 
 
-def capture_outputs(
+def capture_tensors(
     forward: Callable[[], object],
-    modules: Sequence[nn.Module],
-    convert: Callable[[int, Tensor], Tensor] = lambda index, output: output,
+    model: nn.Module,
+    taps: Sequence[Tap],
+    convert: Callable[[int, Tensor], T],
     *,
     stops_early: bool = True,
-) -> list[Tensor]:
-    """Call `forward` until all `modules` have run, and return `convert(index, output)` for each.
+) -> list[T]:
+    """Call `forward` until it has passed all `taps` of the model, and return `convert(index, tensor)` for each.
 
-    Outputs are converted at once, so that only pooled ones stay in memory.
+    Tensors are converted at once, so that only pooled ones stay in memory. `convert` must not return a view: the next
+    module may work in place, as ReLU often does.
     """
     if torch.compiler.is_compiling():  # a trace cannot be interrupted, but compilers drop what no output depends on
         stops_early = False
-    captured: dict[int, Tensor] = {}
+    captured: dict[int, T] = {}
+    calls: Counter[str] = Counter()
 
-    def capture(index: int, module: nn.Module, inputs: Any, output: Any) -> None:
-        tensor = get_first_tensor(output)
+    def capture(index: int, tensor: Tensor | None) -> None:
         assert tensor is not None
-        captured[index] = convert(index, tensor).clone()  # the next module may work in place, as ReLU often does
-        if stops_early and len(captured) == len(modules):
+        captured[index] = convert(index, tensor)
+        if stops_early and len(captured) == len(taps):
             raise _AllCapturedError
 
+    def on_output(index: int, module: nn.Module, args: Any, output: Any) -> None:
+        capture(index, get_first_tensor(output))
+
+    def on_input(index: int, module: nn.Module, args: Any, kwargs: Any) -> None:
+        capture(index, get_largest_tensor(list_tensors([args, kwargs])))
+
+    def on_function(name: str, arguments: Sequence[Tensor], call: Callable[[], Any]) -> Any:
+        calls[name] += 1
+        tap = Tap("function", name, calls[name])
+        if tap in taps:
+            capture(taps.index(tap), get_largest_tensor(arguments))
+        return call()
+
     with ExitStack() as hooks, suppress(_AllCapturedError):
-        for index, module in enumerate(modules):
-            hooks.enter_context(module.register_forward_hook(partial(capture, index)))
+        for index, tap in enumerate(taps):
+            if tap.kind == "output":
+                hooks.enter_context(model.get_submodule(tap.name).register_forward_hook(partial(on_output, index)))
+            elif tap.kind == "input":
+                module = model.get_submodule(tap.name)
+                hooks.enter_context(module.register_forward_pre_hook(partial(on_input, index), with_kwargs=True))
+        if any(tap.kind == "function" for tap in taps):
+            hooks.enter_context(FunctionInterceptor(on_function))
         forward()
-    return [captured[index] for index in range(len(modules))]
+    return [captured[index] for index in range(len(taps))]
 
 
 class SubmoduleReader(nn.Module):
-    """Replaces the features of a stream's model with the pooled outputs of its submodules.
+    """Replaces the features of a stream's model with pooled tensors from within it.
 
     Args:
-        packs: Whether to flatten and concatenate them, for `Stream.parts`.
+        traces: One for each input size. The probe adds to this list before a new size arrives.
         predicts: Whether to run the whole model, and return its logits too.
     """
 
     def __init__(
-        self,
-        model: nn.Module,
-        outputs: Sequence[ModuleOutput],
-        selection: OutputSelection,
-        *,
-        packs: bool,
-        predicts: bool,
+        self, model: nn.Module, traces: Sequence[TracedOutputs], selection: OutputSelection, *, predicts: bool
     ) -> None:
         super().__init__()
         self.model = model
-        self._outputs = outputs
+        self._traces = traces
         self._selection = selection
-        self._packs = packs
         self._predicts = predicts
 
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
+        selection, trace = self._selection, self._find_trace(batch)
         logits = None
 
         def run_model() -> None:
@@ -131,28 +194,17 @@ class SubmoduleReader(nn.Module):
             _, second_output = self.model(batch)
             logits = second_output if self._predicts else None
 
-        modules = [self.model.get_submodule(output.path) for output in self._outputs]
-        pooled = capture_outputs(run_model, modules, self._pool, stops_early=not self._predicts)
-        if not self._packs:
-            return _stack_layers(pooled, self._selection), logits
-        first_axis = _count_leading_axes(self._selection)
+        def pool(index: int, tensor: Tensor) -> Tensor:
+            return pool_tokens(read_tokens(tensor, trace.layouts[index], selection), selection).clone()
+
+        pooled = capture_tensors(run_model, self.model, trace.taps, pool, stops_early=not self._predicts)
+        if not selection.saves_by_name(len(pooled)):
+            return _stack_layers(pooled, selection), logits
+        first_axis = _count_leading_axes(selection)
         return torch.cat([tensor.flatten(first_axis) for tensor in pooled], dim=-1), logits
 
-    def _pool(self, index: int, output: Tensor) -> Tensor:
-        return pool_tokens(_read_tokens(output, self._outputs[index]), self._selection)
-
-
-def _read_tokens(output: Tensor, layout: ModuleOutput) -> LayerTokens:
-    if layout.batch_axis:
-        output = output.movedim(layout.batch_axis, 0)
-    if layout.channels_first:
-        output = output.movedim(1, -1)
-    if layout.fold > 1:
-        output = output.reshape(-1, layout.fold, *output.shape[1:])
-    if layout.prefix is None:
-        return LayerTokens(output)
-    patches = unflatten_patches(output[..., layout.prefix :, :], layout.grid, space_first=layout.space_first)
-    if layout.prefix == 0:
-        return LayerTokens(patches)
-    class_token = output[..., 0, :]
-    return LayerTokens(patches, class_token.mean(1) if layout.fold > 1 else class_token)
+    def _find_trace(self, batch: Any) -> TracedOutputs:
+        if len(self._traces) == 1:  # audio is traced once for all lengths
+            return self._traces[0]
+        input_size = describe_input_size(batch)
+        return next(trace for trace in self._traces if trace.input_size == input_size)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from ...errors import SettingsError, pluralize
-from ...messages import Hint, Message, Setting, either
+from ...messages import Hint, Message, Setting, either, to_message
 from ...settings.shared import Group, is_shared, list_settings
 
 
@@ -17,9 +17,9 @@ class ModelStructure:
 
     Attributes:
         feature_maps: The submodule whose output `pool` alone selects; or several, by the names of their arrays; or
-            `{}` if there is none. By default, the last one that returns a grid of features.
+            `{}` if there is none. By default, the tensor that enters the final pooling.
         published_name: Maps the name of a submodule to its name in the authors' code. `modules` accepts both.
-        space_first: Whether the tokens of a clip are ordered (h, w, T) instead of (T, h, w).
+        space_first: Has no effect, since the order of the tokens is traced.
         selects_layers: Whether the family's own model returns the selection, unless that has `modules`.
         redeclared: The settings of `OutputSettings` that the family declares again, with the same meaning.
     """
@@ -31,13 +31,65 @@ class ModelStructure:
     redeclared: tuple[str, ...] = ()
 
 
+class Tap(NamedTuple):
+    """A place in a forward pass: the output or the input of a submodule, or the argument of a function of PyTorch."""
+
+    kind: Literal["output", "input", "function"]
+    name: str  # of the function, or of the submodule in the module that the stream builds
+    call: int = 1  # which call of the function
+
+
 @dataclass(frozen=True)
-class TokenShape:
-    """The shape of a layer's output for one input. `grid` is (h, w), (T, h, w), (n,), or empty for a vector."""
+class TokenLayout:
+    """How to read a tensor as tokens. Indices count the tokens of one input. The fields are JSON values.
+
+    Attributes:
+        grid: The patches: (h, w), (T, h, w), (n,), or empty for a vector.
+        width: The number of channels.
+        fold: Entries on the batch axis per input, such as the frames of a clip that are encoded separately.
+        start: The index of the first patch, if all others follow it in the order of the grid.
+        order: Otherwise, the index of each patch.
+        class_tokens: Those that come from a parameter named as a class token. Each frame may have one.
+        other_tokens: The other ones that are no patches, such as registers and padding.
+        unknown: What could not be established. `grid` then has the tensor's own axes.
+    """
 
     grid: Sequence[int]
     width: int
-    has_class_token: bool = False
+    batch_axis: int = 0
+    fold: int = 1
+    channel_axis: int = -1
+    start: int = 0
+    order: Sequence[int] | None = None
+    class_tokens: Sequence[int] = ()
+    other_tokens: Sequence[int] = ()
+    unknown: Literal["positions", "channels"] | None = None
+
+    @property
+    def class_indices(self) -> Sequence[int]:
+        """The class tokens, or else the first token of each frame if it is no patch."""
+        if self.class_tokens or 0 not in self.other_tokens:
+            return self.class_tokens
+        if self.batch_axis:  # (tokens, frames, D)
+            return range(self.fold)
+        return self.other_tokens[:: max(1, len(self.other_tokens) // self.fold)]
+
+
+@dataclass(frozen=True)
+class TracedOutputs:
+    """The name, the place and the layout of each selected tensor, for inputs of one size."""
+
+    input_size: list[list[int]]
+    names: list[str]
+    taps: list[Tap]
+    layouts: list[TokenLayout]
+    is_certain: bool  # False if another tensor could be the last feature map
+
+    @classmethod
+    def from_json(cls, values: dict[str, Any]) -> TracedOutputs:
+        taps = [Tap(*tap) for tap in values["taps"]]
+        layouts = [TokenLayout(**layout) for layout in values["layouts"]]
+        return cls(values["input_size"], values["names"], taps, layouts, values["is_certain"])
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,6 +137,10 @@ class OutputSelection:
                 return Setting(name, getattr(self, name))
         return Setting("pool", self.pool)
 
+    def saves_by_name(self, num_tensors: int) -> bool:
+        """Return whether each tensor gets an array of its own: see `Stream.vf_parts`."""
+        return bool(self.modules) or (num_tensors > 1 and not self.has_layers)
+
     def for_time_steps(self, name: str) -> OutputSelection:
         """Return the selection for a model with several time steps per input, of which each is pooled separately."""
         pools_each_step = self.pool in ("mean", "step") and (self.has_layers or self.modules)
@@ -106,7 +162,7 @@ class OutputSelection:
             raise SettingsError(Message("{}: the model has {}", self.setting, pluralize(depth, "layer")), hints=[hint])
         return numbers
 
-    def get_shape(self, layers: Sequence[TokenShape], name: str) -> tuple[int, ...]:
+    def get_shape(self, layers: Sequence[TokenLayout], name: str) -> tuple[int, ...]:
         """Return the shape of one time step, given the selected layers of the model or submodule `name`."""
         shape, *others = dict.fromkeys(self._get_pooled_shape(layer, name) for layer in layers)
         if others:
@@ -117,8 +173,35 @@ class OutputSelection:
             raise SettingsError(cause, hints=[hints])
         return shape if self.layers is None else (len(layers), *shape)
 
-    def _get_pooled_shape(self, tokens: TokenShape, name: str) -> tuple[int, ...]:
-        if self.pool == "cls" and tokens.grid and not tokens.has_class_token:
+    def describe_doubt(self, layers: Sequence[TokenLayout], name: str) -> Message | None:
+        """Return a warning if the pooled values rest on something that could not be established."""
+        unchanged = Hint("{pool} saves all of them, in the model's order", pool="tokens")
+        for tokens in layers:
+            if self.pool == "cls":
+                if tokens.grid and not tokens.class_tokens:
+                    cause = Message(
+                        "{} declares no class token, so its first token is saved, which may be a register", name
+                    )
+                    return to_message(cause, hints=[Hint("{pool} averages the patches", pool="mean")])
+            elif tokens.unknown and self.pool == "tokens":
+                return Message(
+                    "the {} in the output of {} are unknown, so it keeps the model's order", tokens.unknown, name
+                )
+            elif tokens.unknown:
+                cause = Message(
+                    "the tokens of {} have no known positions, so their mean includes any class or padding tokens", name
+                )
+                return to_message(cause, hints=[unchanged])
+        return None
+
+    def _get_pooled_shape(self, tokens: TokenLayout, name: str) -> tuple[int, ...]:
+        needs_positions = self.token_grid is not None or self.pool == "step"
+        if (tokens.unknown and needs_positions) or (tokens.unknown == "channels" and self.pool != "tokens"):
+            raise SettingsError(
+                f"the {tokens.unknown} in the output of {name} are unknown, so it cannot be pooled",
+                hints=[Hint("{pool} without {token_grid} saves it in the model's order", pool="tokens")],
+            )
+        if self.pool == "cls" and tokens.grid and not tokens.class_indices:
             cause = Message("{pool}: {} has no class token", name, pool="cls")
             raise SettingsError(cause, hints=["give mean or tokens"])
         if self.pool != "tokens":
@@ -129,31 +212,3 @@ class OutputSelection:
             cause = Message("{token_grid}: the output of {} has no rows and columns", name)
             raise SettingsError(cause, hints=[Hint("leave {token_grid} out")])
         return (*tokens.grid[:-2], self.token_grid, self.token_grid, tokens.width)
-
-
-@dataclass(frozen=True)
-class ModuleOutput:
-    """Where a submodule is, and how to read its output as tokens. The fields are JSON values.
-
-    Attributes:
-        path: Its name in the module that the stream builds.
-        batch_axis: The axis that grows with the batch.
-        fold: Entries on that axis per input, such as the frames of a clip that are encoded separately.
-        channels_first: Whether the channels precede the positions, as in the output of a convolution.
-        grid: See `TokenShape`. For the traced input.
-        prefix: If the grid is flattened to a sequence, the number of class and register tokens before it.
-        space_first: See `ModelStructure`.
-    """
-
-    path: str
-    batch_axis: int
-    fold: int
-    channels_first: bool
-    width: int
-    grid: Sequence[int]
-    prefix: int | None = None
-    space_first: bool = False
-
-    @property
-    def shape(self) -> TokenShape:
-        return TokenShape(self.grid, self.width, has_class_token=bool(self.prefix))

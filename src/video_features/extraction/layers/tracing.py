@@ -1,89 +1,127 @@
-"""Traces a forward pass, to find the selected submodules of any model and the layout of their outputs.
+"""The passes of the probe that find the selected tensors of any model, and how to read them.
 
-A tensor does not say what its axes mean, but the modules that ran before it do:
-
-    patch_embed.proj   Conv2d   (B, 384, 14, 14)   a grid of 14 × 14
-    blocks.5.mlp.fc2   Linear   (B, 197, 384)      384 channels, on the last axis
-    blocks.5                    (B, 197, 384)      so: one class token, then 14 × 14 patches of 384 channels
+1. One input shows which submodules run, and which tensor enters the final pooling.
+2. Two inputs show the axis of each tensor that grows with the batch.
+3. One input shows where its channels and positions are.
 """
 
 from __future__ import annotations
 
 import difflib
 import logging
-import math
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-import torch
 from torch import Tensor, nn
 
-from ...errors import SettingsError, one_line_message, short_repr
+from ...errors import SettingsError, format_exception, short_repr
 from ...messages import Hint, Message
-from ...runtimes.base import stack_arrays, stack_inputs
-from ...runtimes.forward_lock import exclusive_forward
-from .pooling import get_first_tensor
-from .selection import ModelStructure, ModuleOutput, OutputSelection
+from .final_pooling import FeatureMap, PoolingFinder
+from .pooling import capture_tensors, describe_input_size, get_first_tensor
+from .positions import PositionTracker
+from .selection import ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
 
 log = logging.getLogger(__name__)
 
-CONVOLUTIONS = (nn.Conv1d, nn.Conv2d, nn.Conv3d)
-MAX_PREFIX_TOKENS = 9  # a class token and up to eight registers
 MAX_LISTED_MODULES = 60
 
 
-@dataclass(frozen=True)
-class _Call:
-    """One call of a submodule. See `ModuleOutput`."""
-
-    path: str
-    module: nn.Module
-    shape: tuple[int, ...]  # of its output, without the batch axis
-    batch_axis: int = 0
-    fold: int = 1
-    forwards_previous: bool = False  # whether it returns the very tensor of the previous call
-
-    @property
-    def is_convolution(self) -> bool:
-        return isinstance(self.module, CONVOLUTIONS)
-
-    @property
-    def has_known_layout(self) -> bool:
-        """Subclasses of `LayerNorm` do not count, because some take feature maps."""
-        return self.is_convolution or isinstance(self.module, nn.Linear) or type(self.module) is nn.LayerNorm
-
-
 class ModelTrace:
-    """The submodules that a stream's model runs for one example input, in the order in which they return."""
+    """Locates a selection in a stream's model. `make_batch` maps indices of test inputs to a batch."""
 
-    def __init__(self, model: nn.Module, example: Any, name: str, structure: ModelStructure) -> None:
-        self._model = model.eval()
+    def __init__(self, model: nn.Module, make_batch: Callable[..., Any], name: str, structure: ModelStructure) -> None:
+        self._model = model
+        self._make_batch = make_batch
         self._name = name
         self._structure = structure
-        self._calls = _trace(model, example, name)
-        self._counts = Counter(call.path for call in self._calls)
-        paths = {module: path for path, module in model.named_modules()}
-        named = _name_submodules(model)
-        self._paths = {name: paths[module] for name, module in named.items() if paths[module] in self._counts}
+        self._counts: Counter[str] = Counter()  # the calls of each submodule, by its path in the model
+        self._paths: dict[str, str] = {}  # of the submodules that run, by their names in the original model
+        self._output_shape: Sequence[int] = ()
 
-    def select(self, selection: OutputSelection) -> dict[str, ModuleOutput]:
-        """Return the selected outputs by name. Raises SettingsError if the model has no such outputs."""
+    def select(self, selection: OutputSelection) -> TracedOutputs:
+        """Raises SettingsError if the model has no such outputs."""
+        is_named = selection.modules or selection.has_layers or self._structure.feature_maps is not None
+        maps = self._record_calls(finds_maps=not is_named)
+        is_certain = True
+        if is_named:
+            taps = {name: Tap("output", path) for name, path in self._find_named(selection).items()}
+        else:
+            candidates = [self._choose_tap(found) for found in maps]
+            last = candidates[-1] if candidates else None
+            taps = {} if last is None else {self._name: last}
+            is_certain = len(set(candidates)) == 1 and maps[-1].is_certain
+        if not taps:
+            cause = Message("{}: {} has no final feature map", selection.setting, self._name)
+            raise SettingsError(cause, hints=[self._suggest_modules()])
+        layouts = self._find_layouts(list(taps.values()))
+        if selection.pool == "step":
+            self._check_time_steps(dict(zip(taps, layouts, strict=True)))
+        input_size = describe_input_size(self._make_batch(0))
+        return TracedOutputs(input_size, list(taps), list(taps.values()), layouts, is_certain)
+
+    def _record_calls(self, *, finds_maps: bool) -> list[FeatureMap]:
+        def record(path: str, module: nn.Module, arguments: Any, output: Any) -> None:
+            tensor = get_first_tensor(output)
+            if tensor is not None and tensor.dim() > 1:
+                self._counts[path] += 1
+                self._output_shape = tensor.shape  # the whole model returns last
+
+        model, batch = self._model, self._make_batch(0)
+        # TorchScript supports no hooks.
+        modules = {path: module for path, module in model.named_modules() if not hasattr(module, "_c")}
+        maps = []
+        with ExitStack() as hooks:
+            for path, module in modules.items():
+                hooks.enter_context(module.register_forward_hook(partial(record, path)))
+            if finds_maps:
+                maps = PoolingFinder(model, batch).find_maps(modules, _unwrap(model))
+            else:
+                model(batch)
+        paths = {module: path for path, module in modules.items() if path in self._counts}
+        self._paths = {name: paths[module] for name, module in _name_submodules(model).items() if module in paths}
+        return maps
+
+    def _find_layouts(self, taps: Sequence[Tap]) -> list[TokenLayout]:
+        model = self._model
+        pair_shapes: Sequence[Sequence[int]] = [()] * len(taps)
+        try:
+            pair_shapes = capture_tensors(
+                partial(model, self._make_batch(0, 1)), model, taps, lambda _, tensor: tensor.shape
+            )
+        except Exception as error:  # raised by the user's model, which will get batches of one
+            log.debug("%s fails on a batch of two inputs: %s", self._name, format_exception(error))
+        batch = self._make_batch(0)
+        tracker = PositionTracker(model, batch)
+
+        def find_layout(index: int, tensor: Tensor) -> TokenLayout:
+            if tensor.shape == pair_shapes[index] and not tracker.is_tracked(tensor):
+                cause = Message("{modules}: an output of {} does not depend on the input", self._name)
+                raise SettingsError(cause, hints=["choose a later submodule"])
+            sizes = zip(tensor.shape, pair_shapes[index], strict=False)
+            batch_axis = next((axis for axis, (one, two) in enumerate(sizes) if two == 2 * one), 0)
+            return tracker.find_layout(tensor, batch_axis)
+
+        with tracker.tracking():
+            return capture_tensors(partial(model, batch), model, taps, find_layout)
+
+    def _choose_tap(self, found: FeatureMap) -> Tap | None:
+        return next((tap for tap in found.taps if tap.kind == "function" or self._counts[tap.name] == 1), None)
+
+    def _find_named(self, selection: OutputSelection) -> dict[str, str]:
+        """Return the paths of the submodules that the settings or the family name."""
         if selection.modules:
-            paths = {name: self._find_module(name) for name in selection.modules}
-        elif selection.has_layers:
+            return {name: self._find_module(name) for name in selection.modules}
+        if selection.has_layers:
             blocks = self._find_blocks(selection)
             names = [blocks[number - 1] for number in selection.resolve_layers(len(blocks))]
-            paths = {name: self._paths[name] for name in names}
-        else:
-            paths = self._find_feature_maps(selection)
-        outputs = {name: self._describe(path) for name, path in paths.items()}
-        if selection.pool == "step":
-            self._check_time_steps(outputs)
-        return outputs
+            return {name: self._paths[name] for name in names}
+        declared = self._structure.feature_maps or {}
+        if isinstance(declared, str):
+            declared = {self._name: declared}
+        return {key: self._find_module(name) for key, name in declared.items()}
 
     def _find_module(self, name: str) -> str:
         """Return the path of the submodule with this name, or else of the only one whose name ends with it."""
@@ -131,24 +169,11 @@ class ModelTrace:
             raise SettingsError(cause, hints=[self._suggest_modules()])
         return stacks[0]
 
-    def _find_feature_maps(self, selection: OutputSelection) -> dict[str, str]:
-        declared = self._structure.feature_maps
-        if isinstance(declared, str):
-            declared = {self._name: declared}
-        if declared:
-            return {key: self._find_module(name) for key, name in declared.items()}
-        if declared is None:
-            for call in reversed(self._calls):
-                if self._counts[call.path] == 1 and math.prod(self._describe(call.path).grid[-2:]) > 1:
-                    return {self._name: call.path}
-        cause = Message("{}: {} has no final feature map", selection.setting, self._name)
-        raise SettingsError(cause, hints=[self._suggest_modules()])
-
     def _suggest_modules(self) -> Hint:
         return Hint("give {modules} with some of {}", self._list_candidates())
 
-    def _check_time_steps(self, outputs: dict[str, ModuleOutput]) -> None:
-        num_steps = self._calls[-1].shape[0]  # of the whole model
+    def _check_time_steps(self, outputs: dict[str, TokenLayout]) -> None:
+        num_steps = self._output_shape[1]
         for name, output in outputs.items():
             if not output.grid or output.grid[0] != num_steps:
                 raise SettingsError(
@@ -156,21 +181,11 @@ class ModelTrace:
                     hints=["choose a later submodule, such as a transformer layer"],
                 )
 
-    def _describe(self, path: str) -> ModuleOutput:
-        index = [call.path for call in self._calls].index(path)
-        calls = self._calls[: index + 1]
-        call = calls[-1]
-        channels_first = _has_channels_first(calls)
-        width, positions = _split_channels(call.shape, channels_first)
-        frames = (call.fold,) if call.fold > 1 else ()
-        output = ModuleOutput(path, call.batch_axis, call.fold, channels_first, width, (*frames, *positions))
-        if len(positions) == 1 and not channels_first:
-            for grid, max_prefix in _iter_grids(calls):
-                prefix = positions[0] - math.prod(grid)
-                if 0 <= prefix <= max_prefix:
-                    space_first = self._structure.space_first and len(grid) == 3
-                    return replace(output, grid=(*frames, *grid), prefix=prefix, space_first=space_first)
-        return output
+
+def _unwrap(model: Any) -> nn.Module:
+    """Return the original model inside our wrappers."""
+    wrapped = model.get_wrapped_modules().get("") if hasattr(model, "get_wrapped_modules") else None
+    return model if wrapped is None else _unwrap(wrapped)
 
 
 def _name_submodules(model: Any) -> dict[str, nn.Module]:
@@ -192,94 +207,3 @@ def _is_block_list(container: nn.Module) -> bool:
     if not isinstance(container, (nn.Sequential, nn.ModuleList)) or len({type(block) for block in container}) != 1:
         return False
     return any(type(child).__name__.endswith(("LayerNorm", "RMSNorm")) for child in container[0].children())
-
-
-def _split_channels(shape: tuple[int, ...], channels_first: bool) -> tuple[int, tuple[int, ...]]:
-    return (shape[0], shape[1:]) if channels_first else (shape[-1], shape[:-1])
-
-
-def _has_channels_first(calls: Sequence[_Call]) -> bool:
-    """Compare the output of the last call with that of the latest layer whose layout is known."""
-    call = calls[-1]
-    known = [index for index, other in enumerate(calls) if other.has_known_layout]
-    if not known:
-        return True  # as in the model's input
-    layer = calls[known[-1]]
-    if all(later.forwards_previous for later in calls[known[-1] + 1 :]):
-        return layer.is_convolution
-    width, positions = _split_channels(layer.shape, layer.is_convolution)
-    as_first = _split_channels(call.shape, channels_first=True)
-    as_last = _split_channels(call.shape, channels_first=False)
-    if (as_first[1] == positions) != (as_last[1] == positions):
-        return as_first[1] == positions
-    if (as_first[0] == width) != (as_last[0] == width):
-        return as_first[0] == width
-    # ConvNeXt's blocks end with a linear layer, but return maps, which may be as high and wide as they are deep.
-    is_map = len(call.shape) > 2 and any(isinstance(module, CONVOLUTIONS) for module in call.module.modules())
-    return layer.is_convolution or is_map
-
-
-def _iter_grids(calls: Sequence[_Call]) -> Iterator[tuple[tuple[int, ...], int]]:
-    """Yield the grids that a sequence may have, from earlier convolutions, and how many tokens may precede each."""
-    fold = calls[-1].fold
-    for call in reversed(calls):
-        if not call.is_convolution or len(call.shape) < 3:
-            continue
-        *steps, height, width = call.shape[1:]
-        if not steps and call.fold < fold:  # the tokens are split into attention windows
-            continue
-        if not steps and call.fold > fold:  # the frames were embedded separately
-            steps = [call.fold // fold]
-        if height * width > 1:
-            yield (*steps, height, width), MAX_PREFIX_TOKENS
-        while height > 2 and width > 2:  # Swin merges 2 × 2 patches without a convolution
-            height, width = math.ceil(height / 2), math.ceil(width / 2)
-            yield (*steps, height, width), 0
-
-
-def _trace(model: nn.Module, example: Any, name: str) -> list[_Call]:
-    try:
-        return _trace_on(model, example, "meta")  # computes only shapes
-    except Exception as error:  # a model that reads values, or creates tensors on the CPU, may raise anything
-        log.debug("Tracing %s on the CPU, because the meta device fails: %s", name, one_line_message(error))
-    try:
-        return _trace_on(model, example, "cpu")
-    except (RuntimeError, ValueError) as error:
-        raise SettingsError(f"the submodules of {name} cannot be traced ({one_line_message(error)})") from error
-
-
-def _trace_on(model: nn.Module, example: Any, device: str) -> list[_Call]:
-    """Run batches of one and two inputs. Outputs that do not grow, such as position embeddings, are left out."""
-    doubled = {call.path: call.shape for call in _record_calls(model, [example, example], device)}
-    calls = []
-    for call in _record_calls(model, [example], device):
-        sizes = zip(call.shape, doubled.get(call.path, ()), strict=False)
-        axis = next((axis for axis, (one, two) in enumerate(sizes) if two == 2 * one), None)
-        if axis is not None:
-            shape = call.shape[:axis] + call.shape[axis + 1 :]
-            calls.append(replace(call, shape=shape, batch_axis=axis, fold=call.shape[axis]))
-    return calls
-
-
-def _record_calls(model: nn.Module, inputs: Sequence[Any], device: str) -> list[_Call]:
-    """Return the calls of one forward pass. Their shapes still have the batch axis."""
-    calls = []
-    previous: Tensor | None = None
-
-    def record(path: str, module: nn.Module, arguments: Any, output: Any) -> None:
-        nonlocal previous
-        tensor = get_first_tensor(output)
-        if tensor is not None and tensor.dim() > 1:
-            calls.append(_Call(path, module, tuple(tensor.shape), forwards_previous=tensor is previous))
-            previous = tensor
-
-    batch = stack_inputs(inputs, lambda arrays: torch.tensor(stack_arrays(arrays)).to(device))
-    with exclusive_forward(), torch.no_grad(), ExitStack() as stack:
-        for path, module in model.named_modules():
-            stack.enter_context(module.register_forward_hook(partial(record, path)))
-            for tensors in (module._parameters, module._buffers):  # `Module.to` would discard their values
-                originals: dict[str, Any] = {name: tensor for name, tensor in tensors.items() if tensor is not None}
-                stack.callback(tensors.update, originals)
-                tensors.update({name: tensor.to(device) for name, tensor in originals.items()})
-        model(batch)
-    return calls

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from ...errors import SettingsError
-from ...extraction.layers.selection import ModelStructure, OutputSelection, TokenShape
+from ...extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ...messages import Message
 from ...settings import Bounds, FrameSettings, ResizeSettings, setting
+
+log = logging.getLogger(__name__)
 
 PatchPool = Literal["mean", "cls", "tokens"]
 PATCH_STRUCTURE = ModelStructure(selects_layers=True, redeclared=("pool", "layer"))
@@ -24,7 +27,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
     )
     layer: int | None = setting(
         None,
-        Message("With {pool}: the layer to take tokens from, starting at 1.  [default: the model's final output]"),
+        "The layer to take tokens from, starting at 1.  [default: the model's final output]",
         metavar="N",
         bounds=Bounds(1, 1000, "no model has more layers"),
     )
@@ -32,7 +35,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.selection.has_layers and self.pool is None:
-            raise SettingsError(Message("{} needs a {pool}: mean, cls, tokens", self.selection.setting))
+            object.__setattr__(self, "pool", "mean")
         has_full_grid = self.reads_patches and self.pool == "tokens" and self.selection.token_grid is None
         if self.crop_size is not None and has_full_grid:
             raise SettingsError(
@@ -51,10 +54,26 @@ class PatchSettings(ResizeSettings, FrameSettings):
         return self.pool is not None and not self.selection.modules
 
 
+class PatchSource(NamedTuple):
+    """The selected layers, or None for the final output, and the layout of each."""
+
+    layers: list[int] | None
+    layouts: list[TokenLayout]
+
+
 def select_patch_layers(
-    shapes: Sequence[dict[str, Any]], selection: OutputSelection, name: str
-) -> tuple[list[int] | None, tuple[int, ...]]:
-    """Return the selected layers or None for the final output, and a frame's shape. See `inspect_patches`."""
-    layers = selection.resolve_layers(len(shapes)) if selection.has_layers else None
-    selected = shapes if layers is None else [shapes[layer - 1] for layer in layers]
-    return layers, selection.get_shape([TokenShape(**shape) for shape in selected], name)
+    layouts: Sequence[dict[str, Any]], selection: OutputSelection, name: str
+) -> tuple[PatchSource, tuple[int, ...]]:
+    """Return where the patches come from, and a frame's shape. See `inspect_patches`."""
+    layers = selection.resolve_layers(len(layouts)) if selection.has_layers else None
+    selected = [TokenLayout(**layouts[layer - 1]) for layer in layers or [1]]
+    return PatchSource(layers, selected), check_pooled_shape(selected, selection, name)
+
+
+def check_pooled_shape(layouts: Sequence[TokenLayout], selection: OutputSelection, name: str) -> tuple[int, ...]:
+    """Return the shape of one time step, and warn if its values are in doubt."""
+    shape = selection.get_shape(layouts, name)
+    doubt = selection.describe_doubt(layouts, name)
+    if doubt is not None:
+        log.warning(doubt)
+    return shape

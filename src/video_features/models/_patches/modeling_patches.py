@@ -8,10 +8,12 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor, nn
 
-from ...errors import SettingsError
-from ...extraction.layers.pooling import LayerTokens, pool_layers
-from ...extraction.layers.selection import OutputSelection, TokenShape
+from ...errors import SettingsError, one_line_message
+from ...extraction.layers.pooling import LayerTokens, pool_layers, read_tokens
+from ...extraction.layers.positions import find_layouts
+from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...messages import Hint, Message, either
+from . import PatchSource
 
 # The feature map (B, D, h, w) of a layer, and its prefix tokens (B, n, D) if the model has a class token
 FeatureMap = tuple[Tensor, Tensor | None]
@@ -26,18 +28,22 @@ class FeatureMapReader(Protocol):
 
 
 class PatchEncoder(nn.Module):
-    """Images (B, 3, H, W) → the pooled tokens of `layers`, which start at 1, or else of the normalized last layer."""
+    """Images (B, 3, H, W) → the pooled tokens of some layers, or of the map that the model pools."""
 
     def __init__(
-        self, model: Any, read_maps: FeatureMapReader, selection: OutputSelection, layers: Sequence[int] | None
+        self, model: Any, read_maps: FeatureMapReader, selection: OutputSelection, source: PatchSource
     ) -> None:
         super().__init__()
         self.model = model
         self._read_maps = read_maps
         self._selection = selection
-        self._layers = layers
+        self._layers, self._layouts = source
 
     def forward(self, images: Tensor) -> Tensor:
+        forward_features = _get_forward_features(self.model)
+        if self._layers is None and forward_features is not None:
+            tokens = read_tokens(forward_features(images), self._layouts[0], self._selection)
+            return pool_layers([tokens], self._selection)
         if self._layers is None:
             maps = self._read_maps(self.model, images, indices=1, norm=True, stop_early=False)
         else:
@@ -47,6 +53,11 @@ class PatchEncoder(nn.Module):
         return pool_layers([_to_tokens(*layer) for layer in maps], self._selection)
 
 
+def _get_forward_features(model: Any) -> Any:
+    """Return the method of timm, whose models open_clip holds as `trunk`. Their last stage may be an earlier map."""
+    return getattr(getattr(model, "trunk", model), "forward_features", None)
+
+
 def _to_tokens(maps: Tensor, prefix_tokens: Tensor | None) -> LayerTokens:
     return LayerTokens(maps.permute(0, 2, 3, 1), None if prefix_tokens is None else prefix_tokens[:, 0])
 
@@ -54,15 +65,21 @@ def _to_tokens(maps: Tensor, prefix_tokens: Tensor | None) -> LayerTokens:
 def inspect_patches(
     model: Any, read_maps: FeatureMapReader, input_shape: Sequence[int], all_layers: bool
 ) -> list[dict[str, Any]]:
-    """Return the fields of the `TokenShape` of each layer, or only of the final output, for an image (3, H, W)."""
+    """Return the fields of the `TokenLayout` of each layer, or only of the final output, for an image (3, H, W)."""
     device = next(model.parameters()).device
+    images = torch.zeros(1, *input_shape, device=device)
+    forward_features = _get_forward_features(model)
     try:
-        with device, torch.inference_mode():
-            images = torch.zeros(1, *input_shape, device=device)
+        with device, torch.no_grad():
+            if forward_features is not None and not all_layers:
+                return [vars(layout) for layout in find_layouts(model, images, lambda batch: [forward_features(batch)])]
             layers = read_maps(model, images, indices=None if all_layers else 1, norm=not all_layers, stop_early=False)
-    except (AssertionError, AttributeError, TypeError) as error:
+    except (AssertionError, AttributeError, TypeError, RuntimeError) as error:
         raise SettingsError(
-            Message("{pool}: the model does not expose its patch tokens"),
+            Message("{pool}: the model does not expose its patch tokens ({})", one_line_message(error)),
             hints=[either(Hint("leave {pool} out"), Hint("give {modules}"))],
         ) from error
-    return [vars(TokenShape(maps.shape[2:], maps.shape[1], prefix is not None)) for maps, prefix in layers]
+    return [
+        vars(TokenLayout(maps.shape[2:], maps.shape[1], class_tokens=[] if prefix is None else [0]))
+        for maps, prefix in layers
+    ]

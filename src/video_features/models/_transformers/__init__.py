@@ -1,9 +1,9 @@
 """Code shared by the families that load models from Hugging Face transformers."""
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...errors import SettingsError
+from ...extraction.layers.selection import TokenLayout
 
 OWN_MODEL_HINT = (
     "to run it with your own code, pass a Python file to `video-features extract`, or a module to "
@@ -18,7 +18,6 @@ class UnsupportedArchitectureError(SettingsError):
 class EncoderOutput(NamedTuple):
     """An output of a visual encoder, for one input."""
 
-    shape: Sequence[int]  # of the embedding (D,) or the tokens (n, D)
+    layout: TokenLayout
     layer: int | None = None  # the index of a hidden state
     module: str | None = None  # the submodule that returns this hidden state, if one does
-    splits_clip: bool = False  # whether the layer takes the frames or positions of a clip as a batch

@@ -16,7 +16,7 @@ from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
-from ...extraction.layers.selection import OutputSelection
+from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...weights import Weights, disk_cached, select_weights
@@ -246,24 +246,32 @@ class TransformersCheckpoint:
         return load_component(class_names[-1], self.folder)
 
     def select_outputs(
-        self, input_shape: Sequence[int], selection: OutputSelection, explain: Callable[[str], str]
+        self,
+        input_shape: Sequence[int],
+        selection: OutputSelection,
+        explain: Callable[[str], str],
+        *,
+        traces: bool = True,
     ) -> list[EncoderOutput]:
         """Describe the selected layers, or else the final output, for an image (3, h, w) or a clip (3, T, h, w).
 
         If the model rejects the input, `explain` turns the library's message into that of the SettingsError.
+        Without `traces`, the final tokens are described as a plain sequence, which saves seconds for a long clip.
         """
-        kind = "embedding" if selection.pool == "embedding" else "tokens"
+        kind = "tokens" if traces else "sequence"
+        if selection.pool == "embedding":
+            kind = "embedding"
         try:
             found = self.inspect(_inspect_encoder, list(input_shape), "layers" if selection.has_layers else kind)
         except SettingsError:  # a ValueError that needs no explanation
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
             raise SettingsError(explain(one_line_message(error))) from error
-        outputs = [EncoderOutput(*fields) for fields in found]
+        outputs = [EncoderOutput(TokenLayout(**layout), layer, module) for layout, layer, module in found]
         if selection.has_layers:
             outputs = [outputs[layer - 1] for layer in selection.resolve_layers(len(outputs))]
         for output in outputs:
-            if output.splits_clip:
+            if output.layout.fold > 1:
                 cause = Message("{}: layer {} processes single frames, not clips", selection.setting, output.layer)
                 raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
         return outputs
@@ -336,7 +344,7 @@ def _load_text_tower(path: Path, folder: Path) -> TextTower:
     return TransformersTextTower(path, folder)
 
 
-def _inspect_encoder(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[EncoderOutput]:
+def _inspect_encoder(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[Any]:
     from .modeling_transformers import inspect_encoder
 
-    return inspect_encoder(checkpoint.folder, *arguments)
+    return [(vars(layout), layer, module) for layout, layer, module in inspect_encoder(checkpoint.folder, *arguments)]

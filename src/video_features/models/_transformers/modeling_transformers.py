@@ -6,10 +6,10 @@ then taken from that model.
 
 from __future__ import annotations
 
-import math
 import re
 import threading
 import warnings
+import weakref
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -26,8 +26,9 @@ from transformers.utils import logging as library_logging
 from ..._utils.log_once import only_errors_logged
 from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
-from ...extraction.layers.pooling import LayerTokens, capture_outputs, get_first_tensor, pool_layers, unflatten_patches
-from ...extraction.layers.selection import OutputSelection
+from ...extraction.layers.pooling import LayerTokens, capture_tensors, get_first_tensor, pool_layers, read_tokens
+from ...extraction.layers.positions import PositionTracker, find_layouts
+from ...extraction.layers.selection import OutputSelection, Tap, TokenLayout
 from ...extraction.zero_shot import Calibration
 from ...weights import StateDict, check_finite, read_checkpoint
 from ...weights.checkpoint import get_backbone_shapes
@@ -169,9 +170,9 @@ def get_model_class(config: Any) -> Any:
 
 
 def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
-    """Run the model on the meta device, and describe its "embedding", its final "tokens", or each of its "layers"."""
+    """Run the model on the meta device, and describe its "embedding", final "tokens" or "sequence", or "layers"."""
     config = load_component("AutoConfig", folder)
-    with _loading_lock, torch.inference_mode():
+    with _loading_lock, torch.inference_mode(False), torch.no_grad():
         with torch.device("meta"):
             model = get_model_class(config)(config).eval()
         # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
@@ -179,21 +180,32 @@ def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> li
         pixels = torch.empty(1, *input_shape, device="meta")
         if output == "layers":
             return _inspect_layers(model, pixels)
+        if output == "tokens":
+            (layout,) = find_layouts(model, pixels, lambda batch: [_compute_tokens(model, batch)])
+            return [EncoderOutput(layout)]
         tensor = _compute_embeddings(model, pixels) if output == "embedding" else _compute_tokens(model, pixels)
-    return [EncoderOutput(tensor.shape[1:])]
+    return [EncoderOutput(TokenLayout(tensor.shape[1:-1], tensor.shape[-1]))]
 
 
 def _inspect_layers(model: Any, pixels: Tensor) -> list[EncoderOutput]:
     """Describe the hidden states, and find the submodule that returns each one."""
-    returned: dict[nn.Module, list[Tensor | None]] = defaultdict(list)
+    returned: dict[nn.Module, list[weakref.ref[Tensor]]] = defaultdict(list)
     names = {module: name for name, module in model.named_modules()}
+
+    def record(module: nn.Module, inputs: Any, output: Any) -> None:
+        tensor = get_first_tensor(output)
+        if tensor is not None:
+            returned[module].append(weakref.ref(tensor))  # or its labels would stay in memory
+
     for module in names:
-        module.register_forward_hook(lambda module, inputs, output: returned[module].append(get_first_tensor(output)))
-    states = _run_encoder(model, pixels, output_hidden_states=True).hidden_states or ()
+        module.register_forward_hook(record)
+    tracker = PositionTracker(model, pixels)
+    with tracker.tracking():
+        states = _run_encoder(model, pixels, output_hidden_states=True).hidden_states or ()
     layers = []
     for layer, state in enumerate(states[1:], start=1):  # the first state is the input of the first layer
-        sources = (names[module] for module, outputs in returned.items() if len(outputs) == 1 and outputs[0] is state)
-        layers.append(EncoderOutput(_flatten_maps(state).shape[1:], layer, next(sources, None), len(state) > 1))
+        sources = (names[module] for module, outputs in returned.items() if len(outputs) == 1 and outputs[0]() is state)
+        layers.append(EncoderOutput(tracker.find_layout(state), layer, next(sources, None)))
     return layers
 
 
@@ -204,8 +216,6 @@ class VisualEncoder(nn.Module):
         model: The transformers model.
         selection: Its `pool` is "embedding", or one of `pool_tokens`.
         outputs: The selected layers, or the encoder's final output.
-        grids: The token grid of each: (h', w') for images, (T', h', w') for clips.
-        space_first: Whether tokens are ordered (h', w', T') instead of (T', h', w').
         predict: Whether to compute the second output.
         zero_shot: Whether the second output is the text-aligned embedding instead of logits.
     """
@@ -215,17 +225,14 @@ class VisualEncoder(nn.Module):
         model: Any,
         selection: OutputSelection,
         outputs: Sequence[EncoderOutput],
-        grids: Sequence[Sequence[int]],
         *,
-        space_first: bool = False,
         predict: bool,
         zero_shot: bool,
     ) -> None:
         super().__init__()
         self._zero_shot = zero_shot
         self.model = model
-        self._selection, self._outputs, self._grids = selection, outputs, grids
-        self._space_first = space_first
+        self._selection, self._outputs = selection, outputs
         self._predict = predict
 
     def get_wrapped_modules(self) -> dict[str, nn.Module]:
@@ -237,21 +244,24 @@ class VisualEncoder(nn.Module):
             embeddings = _compute_embeddings(self.model, pixels)
             return embeddings, embeddings if self._zero_shot else None
         states = self._compute_layers(pixels) if selection.has_layers else [_compute_tokens(self.model, pixels)]
-        pooled = pool_layers(list(map(self._split_tokens, states, self._grids)), selection)
+        layers = [
+            read_tokens(state, output.layout, selection) for state, output in zip(states, self._outputs, strict=True)
+        ]
+        pooled = pool_layers(layers, selection)
         # A fine-tuned VideoMAE normalizes the mean of its tokens, not each token.
         if selection.pool == "mean" and not selection.has_layers and getattr(self.model, "fc_norm", None) is not None:
             pooled = self.model.fc_norm(pooled)
         return pooled, self._compute_logits(pixels, states[0]) if self._predict else None
 
     def _compute_layers(self, pixels: Tensor) -> list[Tensor]:
-        """Return the tokens (B, n, D) of the selected layers. The pass ends early if submodules return all of them."""
-        modules = [self.model.get_submodule(output.module) for output in self._outputs if output.module]
-        if len(modules) == len(self._outputs):
-            states = capture_outputs(lambda: _run_encoder(self.model, pixels), modules)
-        else:
-            hidden_states = _run_encoder(self.model, pixels, output_hidden_states=True).hidden_states
-            states = [hidden_states[output.layer] for output in self._outputs]
-        return [_flatten_maps(state) for state in states]
+        """Return the selected hidden states. The pass ends early if submodules return all of them."""
+        taps = [Tap("output", output.module) for output in self._outputs if output.module]
+        if len(taps) == len(self._outputs):
+            return capture_tensors(
+                lambda: _run_encoder(self.model, pixels), self.model, taps, lambda _, state: state.clone()
+            )
+        hidden_states = _run_encoder(self.model, pixels, output_hidden_states=True).hidden_states
+        return [hidden_states[output.layer] for output in self._outputs]
 
     def _compute_logits(self, pixels: Tensor, tokens: Tensor) -> Tensor:
         if self._zero_shot:
@@ -260,12 +270,6 @@ class VisualEncoder(nn.Module):
             return self.model(pixels).logits
         last = _compute_tokens(self.model, pixels) if self._selection.has_layers else tokens
         return CLASSIFIER_HEADS[self.model.config.model_type](self.model, last)
-
-    def _split_tokens(self, tokens: Tensor, grid: Sequence[int]) -> LayerTokens:
-        patches = tokens[:, -math.prod(grid) :]  # without a class token
-        if self._selection.pool in ("tokens", "step"):
-            patches = unflatten_patches(patches, grid, space_first=self._space_first)
-        return LayerTokens(patches, tokens[:, 0])
 
 
 class ImageClassifier(nn.Module):
@@ -444,19 +448,14 @@ def _run_encoder(model: Any, pixels: Tensor, *, output_hidden_states: bool = Fal
 
 
 def _compute_tokens(model: Any, pixels: Tensor) -> Tensor:
-    """Images or clips → the encoder's final tokens (B, n, D)."""
+    """Images or clips → the encoder's final tokens or feature map."""
     tokens: Tensor = _run_encoder(model, pixels).last_hidden_state
     if len(tokens) != len(pixels):
         raise SettingsError("the encoder processes single frames, not clips")
     encoder = _get_visual_encoder(model, pixels)
     if encoder.config.model_type == "clip_vision_model":
         tokens = encoder.post_layernorm(tokens)  # the library applies this to the class token only
-    return _flatten_maps(tokens)
-
-
-def _flatten_maps(states: Tensor) -> Tensor:
-    """Feature maps (B, D, h', w') or tokens → tokens (B, n, D)."""
-    return states.flatten(2).transpose(1, 2) if states.dim() == 4 else states
+    return tokens
 
 
 class _NoLayerDrop(TorchFunctionMode):

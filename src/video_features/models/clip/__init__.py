@@ -151,8 +151,8 @@ class Clip(FrameModel):
             check_text_library(name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:
-            shapes = _inspect_patches(name, settings.selection.has_layers, weights, settings.weights_key)
-            self._layers, self.dimension = select_patch_layers(shapes, settings.selection, name)
+            layouts = _inspect_patches(name, settings, weights)
+            self._patch_source, self.dimension = select_patch_layers(layouts, settings.selection, name)
         self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
     @staticmethod
@@ -211,7 +211,7 @@ class Clip(FrameModel):
         clip, _ = self._load_clip(checkpoint)
         patches = None
         if self.settings.reads_patches:
-            patches = PatchEncoder(clip.visual, read_clip_maps, self.settings.selection, self._layers)
+            patches = PatchEncoder(clip.visual, read_clip_maps, self.settings.selection, self._patch_source)
         return build_image_encoder(clip, predict=self.predicts, patches=patches)
 
     def load_text_encoder(self, path: Path) -> TextEncoder:
@@ -264,7 +264,7 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
     return inspect_checkpoint(weights.sha256, key)
 
 
-def _inspect_patches(name: str, all_layers: bool, weights: Weights, key: str | None) -> list[dict[str, Any]]:
+def _inspect_patches(name: str, settings: Settings, weights: Weights) -> list[dict[str, Any]]:
     """See `inspect_patches`. A custom model's architecture comes from its `weights`."""
     path, sha256 = None, ""
     if name == CUSTOM:
@@ -272,14 +272,16 @@ def _inspect_patches(name: str, all_layers: bool, weights: Weights, key: str | N
         path, sha256 = file.path, file.sha256
 
     @disk_cached("open_clip_torch", "torch")
-    def patch_shapes(architecture: str, sha256: str, key: str | None, all_layers: bool) -> list[dict[str, Any]]:
+    def patch_shapes(
+        architecture: str, sha256: str, key: str | None, all_layers: bool, crop_size: int | None
+    ) -> list[dict[str, Any]]:
         from .modeling_clip import inspect_clip_patches
 
         with LoadOptions(key).apply():
-            return inspect_clip_patches(name, architecture, path, all_layers)
+            return inspect_clip_patches(name, architecture, path, all_layers, crop_size)
 
     architecture, _ = split_model_name(name)
-    return patch_shapes(architecture, sha256, key, all_layers)
+    return patch_shapes(architecture, sha256, settings.weights_key, settings.selection.has_layers, settings.crop_size)
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -91,7 +91,9 @@ def read_clip_maps(
     return list(zip_longest(output["image_intermediates"], output.get("image_intermediates_prefix") or ()))
 
 
-def inspect_clip_patches(name: str, architecture: str, path: Path | None, all_layers: bool) -> list[dict[str, Any]]:
+def inspect_clip_patches(
+    name: str, architecture: str, path: Path | None, all_layers: bool, crop_size: int | None
+) -> list[dict[str, Any]]:
     """See `inspect_patches`. If given, the OpenAI checkpoint at `path` defines the architecture."""
     if path is not None:
         clip = load_openai(path)
@@ -99,7 +101,7 @@ def inspect_clip_patches(name: str, architecture: str, path: Path | None, all_la
         options = _get_text_options(name, architecture)
         with _suppress_random_weights_warning(), torch.device("meta"):
             clip = open_clip.create_model(architecture, device="meta", **options).eval()
-    size = clip.visual.image_size
+    size = crop_size or clip.visual.image_size
     height, width = (size, size) if isinstance(size, int) else size
     return inspect_patches(clip.visual, read_clip_maps, (3, height, width), all_layers)
 

@@ -27,7 +27,7 @@ from ...settings import setting, unknown_name_message
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
-from .._library_transforms import build_image_transform, describe_transform
+from .._library_transforms import build_image_transform, describe_transform, get_input_size
 from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
 from ..base import FrameModel
 from . import lite0
@@ -99,8 +99,9 @@ class Timm(FrameModel):
         self.info = _inspect_model(self.timm_name)
         self.dimension = tuple(self.info["shape"])
         if settings.reads_patches:
-            shapes = _inspect_patches(self.timm_name, settings.selection.has_layers)
-            self._layers, self.dimension = select_patch_layers(shapes, settings.selection, name)
+            size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
+            layouts = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
+            self._patch_source, self.dimension = select_patch_layers(layouts, settings.selection, name)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -152,7 +153,9 @@ class Timm(FrameModel):
         selection = self.settings.selection
         if selection.modules:  # they may include the classifier, so it stays in place
             return WithHead(model, nn.Identity())
-        patches = PatchEncoder(model, read_timm_maps, selection, self._layers) if self.settings.reads_patches else None
+        patches = (
+            PatchEncoder(model, read_timm_maps, selection, self._patch_source) if self.settings.reads_patches else None
+        )
         return build_feature_model(model, predict=self.predicts, patches=patches)
 
 
@@ -208,13 +211,12 @@ def _inspect_model(name: str) -> dict[str, Any]:
     }
 
 
-@disk_cached("timm", "torch", unless=lambda name, all_layers: _is_user_registered(name))
-def _inspect_patches(name: str, all_layers: bool) -> list[dict[str, Any]]:
+@disk_cached("timm", "torch", unless=lambda name, *others: _is_user_registered(name))
+def _inspect_patches(name: str, all_layers: bool, size: list[int]) -> list[dict[str, Any]]:
     from .._patches.modeling_patches import inspect_patches
     from .modeling_timm import create_empty_model, read_timm_maps
 
-    input_size = _inspect_model(name)["data"]["input_size"]
-    return inspect_patches(create_empty_model(name), read_timm_maps, input_size, all_layers)
+    return inspect_patches(create_empty_model(name), read_timm_maps, (3, *size), all_layers)
 
 
 @disk_cached("timm", "torch", unless=_is_user_registered)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import difflib
+import inspect
 import itertools
 import logging
 from collections.abc import Callable
@@ -153,7 +154,8 @@ def read_timm_maps(
 ) -> list[FeatureMap]:
     """See `FeatureMapReader`."""
     options = {"indices": indices, "norm": norm, "stop_early": stop_early, "intermediates_only": True}
-    if getattr(model, "cls_token", None) is not None:
+    returns_prefix = "return_prefix_tokens" in inspect.signature(model.forward_intermediates).parameters
+    if returns_prefix and getattr(model, "cls_token", None) is not None:
         return list(model.forward_intermediates(images, return_prefix_tokens=True, **options))
     return [(maps, None) for maps in model.forward_intermediates(images, **options)]
 

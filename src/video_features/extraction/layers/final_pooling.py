@@ -1,0 +1,151 @@
+"""Finds the last feature map of a model: the tensor that enters the pooling from which its output is computed.
+
+A pooling is a function whose result has fewer axes of positions than its argument:
+
+    x.mean((2, 3)), x[:, 0], x.flatten(1)    the map is x
+    attention, a weighted sum, GeM           the map is the input of the submodule that does this
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import torch
+from torch import Tensor, nn
+
+from .pooling import get_first_tensor, get_largest_tensor, list_tensors
+from .positions import PositionTracker, count_long_axes
+from .selection import Tap
+
+# A submodule with these computes features before it pools them.
+FEATURE_LAYERS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase, nn.ModuleList, nn.TransformerEncoderLayer)
+
+
+@dataclass(frozen=True)
+class FeatureMap:
+    """A tensor that is pooled.
+
+    Attributes:
+        taps: Where it can be read, the best place first.
+        is_certain: False if it may be an intermediate result of the pooling.
+        step: Orders the maps of a pass.
+    """
+
+    taps: tuple[Tap, ...]
+    is_certain: bool = True
+    step: int = 0
+
+
+@dataclass
+class _History:
+    """How the current values of a storage came about."""
+
+    pooled_maps: frozenset[FeatureMap] = frozenset()
+    is_just_pooled: bool = False
+    returned_by: dict[str, torch.Size] = field(default_factory=dict)  # submodules, with the shape of their output
+
+
+class PoolingFinder(PositionTracker):
+    def __init__(self, model: nn.Module, batch: Any) -> None:
+        super().__init__(model, batch)
+        self._run_model = partial(model, batch)
+        self._histories: WeakKeyDictionary[Any, _History] = WeakKeyDictionary()
+        self._function_calls: Counter[str] = Counter()
+        self._declared_taps: tuple[Tap, ...] = ()
+
+    def find_maps(self, modules: dict[str, nn.Module], original: nn.Module) -> list[FeatureMap]:
+        """Run the model, and return the maps behind its output. `original` is the model without our wrappers."""
+        with ExitStack() as stack:
+            for path, module in modules.items():
+                stack.enter_context(module.register_forward_hook(partial(self._on_module, path), with_kwargs=True))
+            if hasattr(type(original), "forward_head") and "forward_head" not in vars(original):
+                vars(original)["forward_head"] = partial(self._on_timm_head, original.forward_head)
+                stack.callback(vars(original).pop, "forward_head")
+            with self.tracking():
+                output = get_first_tensor(self._run_model())
+        if self._declared_taps:
+            return [FeatureMap(self._declared_taps)]
+        if output is None:
+            return []
+        if self._count_position_axes(output):
+            return [FeatureMap((Tap("output", ""),))]
+        return sorted(self._get_history(output).pooled_maps, key=lambda found: found.step)
+
+    def on_write(self, result: Tensor, operands: Sequence[Tensor]) -> None:
+        maps = frozenset(found for operand in operands for found in self._get_history(operand).pooled_maps)
+        self._histories[result.untyped_storage()] = _History(maps)
+
+    def on_function(self, name: str, arguments: Sequence[Tensor], result: Any) -> None:
+        self._function_calls[name] += 1
+        operands = list(filter(self.is_tracked, arguments))
+        output = get_first_tensor(result)
+        if not operands or output is None:
+            return
+        argument = get_largest_tensor(operands)
+        if not self._is_pooling(argument, output):
+            return
+        maps = self._get_history(argument).pooled_maps
+        is_plain = len(operands) == 1 and name != "sum" and self.find_layout(argument).unknown is None
+        if not self._get_history(argument).is_just_pooled:  # or else space and time are pooled one after the other
+            taps = self._list_sources(argument)
+            if argument is get_largest_tensor(arguments):
+                taps += (Tap("function", name, self._function_calls[name]),)
+            maps = frozenset([FeatureMap(taps, is_plain, self._function_calls.total())])
+        history = self._get_history(output)
+        history.pooled_maps = maps
+        history.is_just_pooled = output.untyped_storage() is not argument.untyped_storage() or history.is_just_pooled
+
+    def _on_module(self, path: str, module: nn.Module, args: Any, kwargs: Any, result: Any) -> None:
+        with self.paused():
+            output = get_first_tensor(result)
+            if output is None or not self.is_tracked(output):
+                return
+            history = self._get_history(output)
+            history.returned_by[path] = output.shape
+            arguments = list_tensors([args, kwargs])
+            if not arguments or not history.pooled_maps:
+                return
+            argument = get_largest_tensor(arguments)
+            latest = max(history.pooled_maps, key=lambda found: found.step)
+            is_leaf = not list(module.children())
+            only_pools = not any(isinstance(layer, FEATURE_LAYERS) for layer in module.modules())
+            is_inside = latest not in self._get_history(argument).pooled_maps
+            if is_inside and (is_leaf or (only_pools and not latest.is_certain)) and self._is_pooling(argument, output):
+                taps = (*self._list_sources(argument), Tap("input", path))
+                history.pooled_maps = frozenset([replace(latest, taps=taps, is_certain=True)])
+
+    def _on_timm_head(self, forward_head: Any, features: Any, *args: Any, **kwargs: Any) -> Any:
+        """timm's models pass the result of `forward_features` to this method."""
+        with self.paused():
+            if isinstance(features, Tensor) and self._count_position_axes(features):
+                self._declared_taps = self._list_sources(features)
+        return forward_head(features, *args, **kwargs)
+
+    def _get_history(self, tensor: Tensor) -> _History:
+        return self._histories.setdefault(tensor.untyped_storage(), _History())
+
+    def _list_sources(self, tensor: Tensor) -> tuple[Tap, ...]:
+        """Return the submodules that have returned these values, perhaps with a class token beside them."""
+        taps = []
+        for path, shape in self._get_history(tensor).returned_by.items():
+            has_more_tokens = len(shape) == 3 and shape[-1] == tensor.shape[-1] and shape.numel() > tensor.numel()
+            if has_more_tokens or (shape.numel() == tensor.numel() and count_long_axes(shape) > 1):
+                taps.append(Tap("output", path))
+        return tuple(taps)
+
+    def _is_pooling(self, argument: Tensor, output: Tensor) -> bool:
+        may_pool = output.numel() < argument.numel() or count_long_axes(output.shape) < count_long_axes(argument.shape)
+        return may_pool and self._count_position_axes(output) < self._count_position_axes(argument)
+
+    def _count_position_axes(self, tensor: Tensor) -> int:
+        """Return 0 for a vector, and at least 1 for several of them, even if their positions are lost."""
+        if count_long_axes(tensor.shape) < 2:
+            return 0
+        labels = self.get_labels(tensor)
+        return max(1, self.count_grid_axes(labels[:, 0] if tensor.dim() == 2 else labels))

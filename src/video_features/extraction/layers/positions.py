@@ -1,0 +1,338 @@
+"""Follows each position of the input through the operators of a forward pass, to find where a token lies.
+
+A shape does not say what its axes mean. So every value gets a label, which moves with it:
+
+    convolution               numbers its grid      0 1 2
+                                                    3 4 5
+    transpose, flatten, cat   move the labels       cls 0 3 1 4 2 5
+    attention, MLP, residual  keep them             cls 0 3 1 4 2 5    a class token, then 2 × 3 patches by columns
+
+Channels are the axis along which the label stays the same. Unlike the response to a local change of the input, labels
+do not blur with depth, and need no weights. They belong to a tensor's storage, so views need no rule.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from ...runtimes.base import Array, iter_leaves, map_leaves
+from .pooling import FunctionInterceptor, list_tensors
+from .selection import TokenLayout
+
+log = logging.getLogger(__name__)
+
+# Above all positions, since a reduction keeps the lowest label.
+CLASS_TOKEN = 2**30
+NOWHERE = CLASS_TOKEN + 1  # padding, registers, and values whose position is lost
+CLASS_TOKEN_NAME = re.compile(r"(cls|class)_?(tok|emb)|\bcls$")  # of a parameter
+MAX_INPUT_CHANNELS = 4
+
+# ATen's operators. Any other one keeps the labels of an operand that has the shape of its result.
+GRID_OPERATORS = re.compile(r"convolution|pool\dd|upsample|pixel_(un)?shuffle|grid_sampler|col2im")
+MOVING_OPERATORS = ("flip", "roll", "rot90", "repeat", "index", "_unsafe_index", "index_select", "gather")
+REORDERING_OPERATORS = re.compile(r"sort|topk|scatter|index_(put|add|copy)|fft")
+MATRIX_PRODUCTS = ("mm", "bmm", "addmm", "baddbmm")
+REDUCTIONS = ("mean", "sum", "amax", "amin", "max", "min", "std", "var", "logsumexp")
+RECURRENT_FUNCTIONS = ("lstm", "gru", "rnn_tanh", "rnn_relu")
+
+
+@dataclass
+class _StorageLabels:
+    """The labels of the values in one storage."""
+
+    labels: Tensor
+    element_size: int
+    age: int  # how many operators had run when it was created
+
+
+@dataclass(frozen=True)
+class _Grid:
+    """The positions (N, *space) of an input or a convolution, numbered from `start`. N counts frames or views."""
+
+    start: int
+    shape: tuple[int, ...]
+
+    @property
+    def stop(self) -> int:
+        return self.start + math.prod(self.shape)
+
+    def make_labels(self) -> Tensor:
+        return torch.arange(self.start, self.stop, dtype=torch.int32, device="cpu").view(self.shape)
+
+
+class PositionTracker(TorchDispatchMode):
+    """Labels the tensors of one forward pass on a batch of one input. The model may be on the meta device."""
+
+    def __init__(self, model: nn.Module, batch: Any) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self._storages: WeakKeyDictionary[Any, _StorageLabels] = WeakKeyDictionary()
+        self._grids: list[_Grid] = []
+        self._num_operators = 0
+        self._latest_width = 0  # the channels of the latest convolution or matrix product
+        self._is_paused = False
+        for tensor in iter_leaves(batch):
+            if tensor.dim() >= 4 and tensor.shape[1] <= MAX_INPUT_CHANNELS:
+                self._set_labels(tensor, self._add_grid((1, *tensor.shape[2:])).make_labels().unsqueeze(1))
+            else:
+                self._set_labels(tensor, self._add_grid(tensor.shape).make_labels())
+        self._first_layer_label = self._grids[-1].stop
+        for name, parameter in model.named_parameters():
+            if CLASS_TOKEN_NAME.search(name):
+                self._set_labels(parameter, _fill((), CLASS_TOKEN))
+
+    @contextmanager
+    def tracking(self) -> Iterator[None]:
+        # In inference mode, composite operators such as `linear` would not be decomposed.
+        with torch.inference_mode(False), torch.no_grad(), FunctionInterceptor(self._intercept), self:
+            yield
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        was_paused, self._is_paused = self._is_paused, True
+        try:
+            yield
+        finally:
+            self._is_paused = was_paused
+
+    def is_tracked(self, tensor: Tensor) -> bool:
+        stored = self._storages.get(tensor.untyped_storage()) if tensor.layout == torch.strided else None
+        return stored is not None and stored.element_size == tensor.element_size()
+
+    def get_labels(self, tensor: Tensor) -> Tensor:
+        if not self.is_tracked(tensor):
+            return _fill((), NOWHERE).expand(tensor.shape)
+        labels = self._storages[tensor.untyped_storage()].labels
+        return labels.as_strided(tensor.shape, tensor.stride(), tensor.storage_offset())
+
+    def count_grid_axes(self, labels: Tensor) -> int:
+        """Return along how many axes of their grid the labels differ."""
+        coordinates = self._to_coordinates(self._list_positions(labels))
+        return sum(int(values.min() < values.max()) for values in coordinates)
+
+    def find_layout(self, tensor: Tensor, batch_axis: int = 0) -> TokenLayout:
+        """Return how to read a tensor of this pass as tokens."""
+        with self.paused():
+            labels = self.get_labels(tensor).numpy()
+        fold = labels.shape[batch_axis]
+        axes = [axis for axis in range(labels.ndim) if axis != batch_axis or fold > 1]
+        found_axis = self._find_channel_axis(labels, batch_axis)
+        channel_axis = axes[-1] if found_axis is None else found_axis
+        unchanged = TokenLayout(
+            grid=[labels.shape[axis] for axis in axes if axis != channel_axis],
+            width=labels.shape[channel_axis],
+            batch_axis=batch_axis,
+            fold=fold,
+            channel_axis=channel_axis,
+        )
+        if found_axis is None:
+            return replace(unchanged, unknown="channels")
+        tokens = labels.min(channel_axis).ravel()
+        return unchanged if len(tokens) == 1 else self._arrange_tokens(tokens, unchanged)
+
+    def _find_channel_axis(self, labels: Array, batch_axis: int) -> int | None:
+        axes = [axis for axis in range(labels.ndim) if axis != batch_axis]
+        if len(axes) == 1:
+            return axes[0]
+        # Mostly, and not entirely: channels may be gathered from neighboring patches or frames.
+        steady = [axis for axis in axes if labels.shape[axis] > 1 and (np.diff(labels, axis=axis) == 0).mean() > 0.5]
+        if not steady:
+            return next((axis for axis in axes if labels.shape[axis] == 1), None)
+        if len(steady) > 1:  # the positions are lost, which `_arrange_tokens` reports
+            steady = [axis for axis in steady if labels.shape[axis] == self._latest_width]
+        return steady[0] if len(steady) == 1 else None
+
+    def _arrange_tokens(self, tokens: Array, unchanged: TokenLayout) -> TokenLayout:
+        """Sort the tokens by their labels, if these fill a grid exactly once."""
+        class_tokens = np.flatnonzero(tokens == CLASS_TOKEN).tolist()
+        other_tokens = np.flatnonzero(tokens == NOWHERE).tolist()
+        order = np.argsort(tokens)[: len(tokens) - len(class_tokens) - len(other_tokens)]
+        positions = np.unique(tokens[order])
+        sizes = [len(np.unique(values)) for values in self._to_coordinates(positions)]
+        if not sizes or not len(order) == len(positions) == math.prod(sizes):
+            return replace(unchanged, class_tokens=class_tokens, unknown="positions")
+        source = self._find_grid(positions[0]).shape
+        # Leave out the batch, and the axes that have been pooled.
+        grid = [size for axis, size in enumerate(sizes) if size > 1 or (axis > 0 and source[axis] == 1)]
+        start = len(tokens) - len(order)
+        is_in_order = np.array_equal(order, np.arange(start, len(tokens)))
+        if is_in_order and start == 0 and count_long_axes(unchanged.grid) >= count_long_axes(grid):
+            return unchanged
+        if count_long_axes(sizes[1:]) < 2 and start == 0 and count_long_axes(unchanged.grid) > 2:
+            return unchanged  # a convolution over time has had the rows and columns in its batch
+        layout = replace(unchanged, grid=grid, class_tokens=class_tokens, other_tokens=other_tokens)
+        return replace(layout, start=start) if is_in_order else replace(layout, order=order.tolist())
+
+    def _list_positions(self, labels: Tensor) -> Array:
+        """Return the distinct labels that are positions, in ascending order."""
+        stop = self._grids[-1].stop
+        counts = torch.bincount(labels.clamp(max=stop).flatten())
+        return np.flatnonzero(counts[:stop].numpy())
+
+    def _to_coordinates(self, positions: Array) -> Sequence[Array]:
+        """Return the index of ascending positions on each axis of their grid, or nothing if they share no grid."""
+        if len(positions) == 0:
+            return ()
+        grid = self._find_grid(positions[0])
+        return np.unravel_index(positions - grid.start, grid.shape) if positions[-1] < grid.stop else ()
+
+    def _find_grid(self, position: int) -> _Grid:
+        return next(grid for grid in self._grids if position < grid.stop)
+
+    def _add_grid(self, shape: Sequence[int]) -> _Grid:
+        self._grids.append(_Grid(self._grids[-1].stop if self._grids else 0, tuple(shape)))
+        return self._grids[-1]
+
+    def _set_labels(self, tensor: Tensor, labels: Tensor) -> None:
+        if not self.is_tracked(tensor):
+            storage, element_size = tensor.untyped_storage(), tensor.element_size()
+            empty = _fill((storage.nbytes() // element_size,), NOWHERE)
+            self._storages[storage] = _StorageLabels(empty, element_size, self._num_operators)
+        target = self.get_labels(tensor)
+        may_overlap = target.untyped_storage() is labels.untyped_storage()
+        target.copy_(labels.clone() if may_overlap else labels)
+
+    def on_write(self, result: Tensor, operands: Sequence[Tensor]) -> None:
+        """Called when an operator has computed a tensor from tracked operands."""
+
+    def on_function(self, name: str, arguments: Sequence[Tensor], result: Any) -> None:
+        """Called when a function of PyTorch has returned to the model's code."""
+
+    def _intercept(self, name: str, arguments: Sequence[Tensor], call: Callable[[], Any]) -> Any:
+        """Treat attention and recurrent layers as single operators, since their parts depend on the device."""
+        if self._is_paused:
+            return call()
+        if name == "scaled_dot_product_attention" or name in RECURRENT_FUNCTIONS:
+            with self.paused():
+                result = call()
+                outputs = list_tensors(result)
+                labels = self.get_labels(arguments[0]).amin(-1)
+                if name in RECURRENT_FUNCTIONS:
+                    labels = self._label_grid(labels, labels.shape)
+                    self._latest_width = outputs[0].shape[-1]
+                for output in outputs:
+                    self._set_labels(output, labels.unsqueeze(-1) if output is outputs[0] else labels.min())
+                    self.on_write(output, list(filter(self.is_tracked, arguments)))
+        else:
+            result = call()
+        with self.paused():
+            self.on_function(name, arguments, result)
+        return result
+
+    def __torch_dispatch__(self, operator: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = operator(*args, **(kwargs or {}))
+        if not self._is_paused:
+            with self.paused():
+                self._follow(operator, args, list_tensors(result))
+        return result
+
+    def _follow(self, operator: Any, args: Any, outputs: Sequence[Tensor]) -> None:
+        operands = list(filter(self.is_tracked, list_tensors(args)))
+        name = operator.overloadpacket.__name__.rstrip("_")
+        is_view = operator.is_view or name == "_unsafe_view" or torch.Tag.inplace_view in operator.tags
+        takes_no_values = name.startswith("new_") or name.endswith("_like")
+        if not operands or is_view or takes_no_values:
+            return
+        self._num_operators += 1
+        for output in outputs:
+            if output.layout != torch.strided:
+                continue
+            try:
+                self._set_labels(output, self._compute_labels(name, operator, args, operands, output))
+            except (RuntimeError, TypeError, IndexError) as error:
+                log.debug("Positions are lost in %s: %s", operator, error)
+                self._set_labels(output, _fill((), NOWHERE))
+            self.on_write(output, operands)
+
+    def _compute_labels(self, name: str, operator: Any, args: Any, operands: list[Tensor], output: Tensor) -> Any:
+        """Return the labels of an operator's output, in a shape that broadcasts to it."""
+        if GRID_OPERATORS.search(name):
+            self._latest_width = output.shape[1]
+            return self._label_grid(self.get_labels(args[0]).amin(1), (len(output), *output.shape[2:])).unsqueeze(1)
+        if name in MATRIX_PRODUCTS:
+            self._latest_width = output.shape[-1]
+            rows = self.get_labels(args[-2]).amin(-1, keepdim=True)
+            columns = self.get_labels(args[-1]).amin(-2, keepdim=True)
+            if _varies(rows, -2):
+                return rows
+            return columns if _varies(columns, -1) else torch.minimum(rows, columns)
+        if name in REDUCTIONS and len(args) > 1:
+            return self.get_labels(args[0]).amin(args[1]).reshape(output.shape)
+        if name in ("cat", "stack"):
+            return operator([self.get_labels(tensor) for tensor in args[0]], *args[1:])
+        if name == "copy":
+            return self.get_labels(args[1])
+        if name == "constant_pad_nd":
+            return operator(self.get_labels(args[0]), args[1], NOWHERE)
+        if name == "im2col":  # takes only floats, and pads with zeros
+            return operator(self.get_labels(args[0]).double() - NOWHERE, *args[1:]) + NOWHERE
+        if name in MOVING_OPERATORS and not any(map(self.is_tracked, list_tensors(args[1:]))):
+            return operator(self.get_labels(args[0]), *map_leaves(args[1:], _to_cpu))
+        if name in MOVING_OPERATORS or REORDERING_OPERATORS.search(name):  # the order may depend on the input
+            return _fill((), NOWHERE)
+        whole = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
+        if whole or torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
+            return self._merge_labels(whole or operands)
+        return _fill((), NOWHERE)
+
+    def _label_grid(self, before: Tensor, shape: Sequence[int]) -> Tensor:
+        """Number the positions of a layer's output, unless it keeps those of an earlier layer, such as a window's."""
+        if before.shape == shape and before.min() >= self._first_layer_label:
+            num_patches = int((before < CLASS_TOKEN).sum())
+            if num_patches and len(self._list_positions(before)) == num_patches:
+                return before
+        for grid in self._grids:  # parallel branches get the same labels
+            if grid.shape == shape and grid.start >= self._first_layer_label:
+                return grid.make_labels()
+        return self._add_grid(shape).make_labels()
+
+    def _merge_labels(self, operands: Sequence[Tensor]) -> Tensor:
+        """Take those of the operand with the most positions, and among equals the oldest: the residual stream."""
+        by_age = sorted(operands, key=lambda tensor: self._storages[tensor.untyped_storage()].age)
+        candidates = [self.get_labels(tensor) for tensor in by_age]
+        oldest = candidates[0]
+        if all(torch.equal(oldest, other) for other in candidates[1:]):
+            return oldest
+        counts = [len(self._list_positions(labels)) for labels in candidates]
+        if max(counts) <= 1:  # a class token that gathers patches, or a recurrent cell that takes its next input
+            return max(candidates, key=lambda labels: int(labels.min()))
+        return candidates[counts.index(max(counts))]
+
+
+def find_layouts(model: nn.Module, batch: Tensor, compute: Callable[[Tensor], Sequence[Tensor]]) -> list[TokenLayout]:
+    """Return the layout of each tensor that a library's function computes from a batch of one input."""
+    tracker = PositionTracker(model, batch)
+    with tracker.tracking():
+        outputs = compute(batch)
+    return [tracker.find_layout(output) for output in outputs]
+
+
+def count_long_axes(shape: Sequence[int]) -> int:
+    return sum(size > 1 for size in shape)
+
+
+def _fill(shape: Sequence[int], label: int) -> Tensor:
+    return torch.full(shape, label, dtype=torch.int32, device="cpu")
+
+
+def _varies(labels: Tensor, axis: int) -> bool:
+    return bool((labels != labels.narrow(axis, 0, 1)).any())
+
+
+def _is_expanded(tensor: Tensor) -> bool:
+    return any(size > 1 and stride == 0 for size, stride in zip(tensor.shape, tensor.stride(), strict=True))
+
+
+def _to_cpu(value: Any) -> Any:
+    return value.cpu() if isinstance(value, Tensor) else value
