@@ -173,8 +173,8 @@ def test_rare_video_formats_in_a_folder_are_read_or_listed(tmp_path: Path, caplo
     touch_files(tmp_path, "a.vob", "b.bik", "shard.tar", "a.srt", ".gitignore")
     animations = [write_animation(tmp_path / name) for name in ("x.gif", "y.webp")]
     assert sources(tmp_path) == sorted(videos + animations)  # on Windows, without regard to case
-    (warning,) = caplog.messages
-    assert "skipped 3 files (a.vob, b.bik, shard.tar)" in warning
+    about_archives, warning = caplog.messages
+    assert "1 archive (shard.tar)" in about_archives and "skipped 2 files (a.vob, b.bik)" in warning
     assert sources(tmp_path, suggested_pattern(warning)) == sorted([videos[1], tmp_path / "a.vob"])
 
 

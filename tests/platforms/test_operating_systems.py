@@ -15,6 +15,7 @@ import numpy as np
 import pytest
 
 from plugins import command, install
+from support.archives import write_archive
 from support.media_files import write_video
 from support.waiting import wait_until
 from video_features import cut, extract, iter_features, load_features, status
@@ -216,3 +217,17 @@ def test_project_from_another_system_is_resumed_and_cut(former_path, tmp_path):
     subprocess.run(command("table", here / "out", "--save", table), check=True)
     assert [clip.status for clip in cut(table, into=here / "clips")] == ["done"]
     assert run_trouble(here / "videos", here / "out") == ["skipped"]
+
+
+@pytest.mark.parametrize("name", ["é 视频.tar", "s.tar.gz", "s.zip", "stored.zip"])
+def test_archive_is_read_and_resumed(name, tmp_path):
+    levels = {"clips/a é": 10, "b_1.5": 20}
+    members = {
+        f"{stem}.avi": write_gray_video(tmp_path / "v.avi", level).read_bytes() for stem, level in levels.items()
+    }
+    archive = write_archive(tmp_path / name, members)
+    assert run_trouble(archive, tmp_path / "out") == ["done", "done"]
+    assert read_levels(tmp_path / "out") == levels
+    assert run_trouble(archive / "clips", tmp_path / "out") == ["skipped"]
+    assert load_features(tmp_path / "out", video=archive / "clips" / "a é.avi").embeddings.mean() == 10
+    assert status(tmp_path / "out")[0].done == 2

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import re
 from collections.abc import Iterable, Sequence
 from functools import cache
 from itertools import islice
@@ -12,6 +11,8 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, escape_unprintable, pluralize
+from ..media.archives.base import SMALL_BUFFER_BYTES
+from ..media.file_kinds import ANIMATION_SUFFIXES, COMPRESSION_SUFFIXES, IGNORED_SUFFIXES, FileKind
 from ..media.formats.npy import has_frames
 from ..media.image_folders import (
     AUDIO_SUFFIXES,
@@ -27,40 +28,25 @@ from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..messages import Hint, Message, to_message
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ..storage.locations import Location, absolute_path, is_system_file
-from ..storage.member_paths import has_archive_suffix
+from ..storage.member_paths import has_archive_suffix, is_archive, without_later_parts
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob
 from .skip_rules import SkippedEntries, find_path_rule, find_rule, is_ordinary_video
+from .tree_scan import (
+    classify_path,
+    is_plain_table,
+    may_hold_videos,
+    report_left_out,
+    select_media,
+    warn_skipped_audio,
+    without_text_files,
+)
 
 log = logging.getLogger(__name__)
 
 FLOW_PREVIEW_ENDING = "_preview.mp4"
-ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
-UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".xz", ".zst")
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
-MODULE_SUFFIX = ".mod"  # of camcorders, but also of music and of compiled Fortran
 MAX_EXAMPLES = 10  # skipped files that a warning names
-SIGNATURE_BYTES = 1024  # enough for four packets of a transport stream
-VIDEO_SIGNATURE = re.compile(
-    b"|".join(
-        [
-            rb"....(ftyp(?!heic|heix|mif1|avif|crx |M4[ABP] )|moov|mdat|wide)",  # MP4 and MOV, but no photo or audio
-            rb"\x1a\x45\xdf\xa3",  # Matroska and WebM
-            rb"RIFF....AVI ",
-            rb"FLV\x01",
-            rb"\x00\x00\x01[\xba\xb3]",  # MPEG program and elementary streams
-            rb".{0,187}\x47(.{187}\x47){3}|....\x47(.{191}\x47){3}",  # MPEG transport streams, and M2TS
-            rb"\x30\x26\xb2\x75\x8e\x66\xcf\x11",  # ASF
-            rb"\x06\x0e\x2b\x34\x02\x05\x01\x01",  # MXF
-        ]
-    ),
-    re.DOTALL,
-)
-# Subtitles, labels and notes, which are skipped without a warning.
-IGNORED_SUFFIXES = (
-    *(".ass", ".bup", ".csv", ".edl", ".ifo", ".log", ".md", ".moi", ".nfo", ".otio", ".pdf", ".py", ".sh", ".srt"),
-    *(".thm", ".tsv", ".txt", ".vtt", ".xlsx", ".xml", ".xmp", ".yaml", ".yml"),
-)
 
 
 def expand_path(
@@ -95,7 +81,7 @@ def expand_path(
         if not inputs and not has_archive_suffix(pattern):  # it may be meant for the members of archives
             files = FolderWalk(path, Glob(None, recursive=recursive), output_path, warns=False).files
             if not any(file.suffix.lower() in MEDIA_SUFFIXES for file in files):
-                inputs = sorted(file for file in files if has_archive_suffix(file.name))
+                inputs = sorted(file for file in files if is_archive(str(file)))
         if not inputs:
             hints = [] if recursive else [Hint("{recursive} searches subfolders, too", recursive=True)]
             if pattern != "**/":
@@ -145,11 +131,14 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
             elif skipped.add_if_skipped(path, is_folder=False):
                 continue
             elif path.suffix.lower() in SINGLE_VIDEO_SUFFIXES and not _is_multiframe_image(path):
-                return []  # stop early, as there may be many thousands
+                # Stop early, as there may be many thousands. The image may also be a dataset's teaser.
+                sample = [*files, *(folder / other.name for other in islice(entries, MAX_SCANNED_ENTRIES))]
+                report_left_out(folder, _find_archives(sample), [])
+                return []
             else:
                 files.append(path)
     skipped.note_names(folder, names)
-    files = skipped.select_footage(files)
+    files = skipped.select_footage(without_text_files(files, skipped))
     skipped.report(folder)
     videos = [path for path in files if path.suffix.lower() in VIDEO_SUFFIXES]
     audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
@@ -158,7 +147,9 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     # a.gif next to a.mp4 is a preview or a copy, and its output names would collide.
     stems = {path.stem for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES}
     videos = [path for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES or path.stem not in stems]
-    inputs = _prefer_videos(folder, videos, audio)
+    if videos and audio:
+        warn_skipped_audio(folder, len(audio))
+    inputs = videos or audio
     if inputs:
         _warn_skipped_subfolders(folder, (*VIDEO_SUFFIXES, ".gif") if videos else AUDIO_SUFFIXES, output_path)
     elif not any(path.suffix.lower() == ".gif" for path in files):  # still GIFs are frames
@@ -167,71 +158,50 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
             inputs = _select_containers(files)
             if inputs:
                 _warn_skipped_subfolders(folder, VIDEO_SUFFIXES, output_path)
+    others = set(without_later_parts(files)) - {*videos, *audio, *inputs}
+    archives = _find_archives(others)
+    report_left_out(folder, archives, [])
     if inputs:
-        _warn_skipped_files(folder, set(files) - {*videos, *audio, *inputs})
+        _warn_skipped_files(folder, others.difference(archives))
     return sorted(inputs)
 
 
 def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     """Return the videos at any depth or, if there are none, the audio files. Raises SettingsError without either."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path)
-    files = sorted(path for path in walk.files if not _is_output(path))
-    videos = walk.skipped.select_footage(list(filter(_is_video_file, files)))
-    audio = walk.skipped.select_footage([path for path in files if path.suffix.lower() in AUDIO_SUFFIXES])
+    files = {path: classify_path(path) for path in sorted(without_later_parts(walk.files)) if not _is_output(path)}
+    inputs = select_media(files, walk.skipped) or _select_containers(walk.files)
     walk.skipped.report(root)
-    if not videos and not audio:
-        videos = _select_containers(walk.files)
-    if not videos and not audio:
+    report_left_out(root, files, inputs)
+    if not inputs and "archive" in files.values():
+        raise SettingsError(f"{root}: has no videos outside its archives, which have to be unpacked first")
+    if not inputs:
         raise SettingsError(
             f"{root}: has no videos, nor have its subfolders",
             hints=[Hint("{pattern} finds folders of frames", pattern="**/")],
         )
-    return _prefer_videos(root, videos, audio)
+    return inputs
 
 
 def _select_containers(files: Iterable[Path]) -> list[Path]:
     """Return the archives and the arrays of frames, which a scan takes only where it finds no plain videos."""
-    return sorted(path for path in files if has_archive_suffix(path.name) or has_frames(path))
+    return sorted(path for path in files if is_archive(str(path)) or has_frames(path))
 
 
-def _prefer_videos(folder: Path, videos: list[Path], audio: list[Path]) -> list[Path]:
-    if videos and audio:
-        count = pluralize(len(audio), "audio file")
-        log.warning(Message("{}: skipped {} next to videos", folder, count, hints=[Hint("select them with {pattern}")]))
-    return videos or audio
-
-
-def _is_video_file(path: Path) -> bool:
-    """Decide by the suffix or, if that is unknown or has other uses, by the first bytes."""
-    suffix = path.suffix.lower()
-    if suffix in VIDEO_SUFFIXES and suffix != MODULE_SUFFIX:
-        return True
-    if suffix in ANIMATION_SUFFIXES:
-        return _is_multiframe_image(path)
-    if suffix in SINGLE_VIDEO_SUFFIXES or suffix in AUDIO_SUFFIXES or suffix in IGNORED_SUFFIXES:
-        return False
-    try:
-        if not path.is_file():
-            return False
-        with path.open("rb") as file:
-            return VIDEO_SIGNATURE.match(file.read(SIGNATURE_BYTES)) is not None
-    except OSError:  # extracting it reports the cause
-        return suffix in VIDEO_SUFFIXES
+def _find_archives(files: Iterable[Path]) -> dict[Path, FileKind]:
+    return {path: "archive" for path in files if may_hold_videos(path)}
 
 
 def _is_multiframe_image(path: Path) -> bool:
     """Return True for an animation or a multi-page TIFF."""
-    # Pillow raises errors of any type; a damaged file is reported when it is read.
-    with log_and_ignore(Exception, log, "Taking %s as one image", path):
-        if path.suffix.lower() in TIFF_SUFFIXES and path.is_file():
-            with path.open("rb") as file:
-                return is_multipage_tiff(file)
-        if path.suffix.lower() in ANIMATION_SUFFIXES and path.is_file():
-            import PIL.Image
-
-            with PIL.Image.open(path) as image:
-                return bool(getattr(image, "is_animated", False))
-    return False
+    if path.suffix.lower() in TIFF_SUFFIXES and path.is_file():
+        # A damaged file is reported when it is read.
+        with (
+            log_and_ignore(Exception, log, "Taking %s as one image", path),
+            path.open("rb", SMALL_BUFFER_BYTES) as file,
+        ):
+            return is_multipage_tiff(file)
+    return path.suffix.lower() in ANIMATION_SUFFIXES and classify_path(path) == "video"
 
 
 def _contains_frames(folder: Path) -> bool:
@@ -287,33 +257,33 @@ def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
     names = list(examples.values())[:MAX_EXAMPLES]
     if len(skipped) > len(names):
         names.append("…")
-    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(UNSUPPORTED_ARCHIVE_SUFFIXES))
-    suffixes = suffixes or {suffix for suffix, name in examples.items() if has_archive_suffix(name)}
+    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(COMPRESSION_SUFFIXES))
     step = Hint("to read such files, give {pattern}", pattern=f"*{max(suffixes)}") if suffixes else "unpack them"
     log.warning(Message("{}: skipped {} ({})", folder, pluralize(len(skipped), "file"), ", ".join(names), hints=[step]))
 
 
 def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_path: Location | None) -> None:
-    """Warn if subfolders also contain files with these suffixes. Checks only a sample, as there may be millions."""
+    """Warn if subfolders have files with these suffixes, or archives. Checks only a sample, of perhaps millions."""
     root = absolute_path(folder)
     outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
     with log_and_ignore(OSError, log, "Cannot search %s", root):  # another user's subfolder may be unreadable
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
-            name, suffix = path.relative_to(root), path.suffix.lower()
-            if suffix in suffixes and path.is_file() and not find_path_rule(name) and not _is_output(path):
-                log.warning(
-                    to_message(
-                        f"{folder}: skipped subfolders, with {name}",
-                        hints=[Hint("{recursive} includes them", recursive=True)],
-                    )
-                )
+            name = path.relative_to(root)
+            if path.suffix.lower() in suffixes:
+                hint = Hint("{recursive} includes them", recursive=True)
+            elif may_hold_videos(path) and not is_plain_table(str(path)):
+                hint = Hint("give {} as an input too", folder / name.parent)
+            else:
+                continue
+            if path.is_file() and not find_path_rule(name) and not _is_output(path):
+                log.warning(to_message(f"{folder}: skipped subfolders, with {name}", hints=[hint]))
                 return
 
 
 def _glob(folder: Path, pattern: Glob) -> list[Path]:
     """Return the matching files or, if none of them is a media file, the matching folders of frames."""
     walk = FolderWalk(folder, pattern)
-    files = walk.skipped.select_footage(walk.files)
+    files = walk.skipped.select_footage(without_text_files(walk.files, walk.skipped))
     folders = walk.folders
     walk.skipped.report(folder)
     if any(path.suffix.lower() in MEDIA_SUFFIXES for path in files):  # next to videos, images may be thumbnails
@@ -322,7 +292,9 @@ def _glob(folder: Path, pattern: Glob) -> list[Path]:
         return sorted(files)
     frame_folders = sorted(filter(_contains_frames, folders))
     if frame_folders:
-        _warn_skipped_files(folder, files)
+        archives = _find_archives(files)
+        report_left_out(folder, archives, [])
+        _warn_skipped_files(folder, set(files).difference(archives))
         return frame_folders
     return sorted(files)
 

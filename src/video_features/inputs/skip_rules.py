@@ -14,7 +14,7 @@ from pathlib import Path, PurePath
 from typing import TypeVar
 
 from ..errors import escape_unprintable
-from ..media.checks.placeholders import describe_pointer
+from ..media.file_kinds import SHARED_SUFFIXES
 from ..media.image_folders import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
 from ..storage.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
 
@@ -96,7 +96,7 @@ INTERMEDIATES = SkipRule(
 HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
 PROXIES = SkipRule("proxies")  # see PROXY_NAMES
 TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
-AUDIO_FILES = SkipRule("audio files next to videos")
+PREVIEWS = SkipRule("GIF previews")  # only in archives
 NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
 
 # `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
@@ -119,10 +119,6 @@ PROXY_REGEXES = {re.compile(f"(?:^|(?<=/)){proxy}$"): originals for proxy, origi
 ORIGINAL_SUFFIXES = (*VIDEO_SUFFIXES, ".360", ".insv", ".osv")  # with 360° video of GoPro, Insta360 and DJI
 MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # spares most files the search above
 
-# TypeScript and Qt's translations, go.mod, Squirrel. Other files are not opened, as there may be millions.
-SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")
-TEXT = re.compile(rb"(\xff\xfe|\xfe\xff)([\t-\r -~]\0|\0[\t-\r -~]){4}.*|[^\0-\x08\x0e-\x1a]+", re.DOTALL)
-TEXT_SAMPLE_BYTES = 1024
 ORDINARY_SUFFIXES = frozenset(COMMON_VIDEO_SUFFIXES) - set(SHARED_SUFFIXES)
 
 
@@ -200,19 +196,6 @@ def _iter_originals(proxy: PurePath) -> Iterator[str]:
                 yield from (text[: match.start()] + match.expand(original) for original in originals)
 
 
-def _is_text_file(path: Path) -> bool:
-    """A pointer file stands for a video, which is reported as missing."""
-    if path.suffix.lower() not in SHARED_SUFFIXES or not os.path.isfile(path):  # noqa: PTH113  # never raises
-        return False
-    try:
-        with path.open("rb") as file:
-            head = file.read(TEXT_SAMPLE_BYTES)
-    except OSError:  # extracting it reports the cause
-        return False
-    is_empty_module = not head and path.suffix == ".ts"
-    return (is_empty_module or TEXT.fullmatch(head) is not None) and not describe_pointer(head)
-
-
 class SkippedEntries:
     """Applies the rules during one scan, and counts what they skip.
 
@@ -238,11 +221,13 @@ class SkippedEntries:
 
     def add_path_if_skipped(self, path: PurePath) -> bool:
         """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
-        is_in_skipped_folder = any(self.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
-        return is_in_skipped_folder or self.add_if_skipped(path, is_folder=False)
+        return self.add_folder_if_skipped(path.parent) or self.add_if_skipped(path, is_folder=False)
 
-    def add_audio(self, paths: Iterable[PurePath]) -> None:
-        self._paths[AUDIO_FILES].update(paths)
+    def add_folder_if_skipped(self, folder: PurePath) -> bool:
+        return any(self.add_if_skipped(path, is_folder=True) for path in [*reversed(folder.parents), folder])
+
+    def add(self, rule: SkipRule, paths: Iterable[PurePath]) -> None:
+        self._paths[rule].update(paths)
 
     def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
         """Note the files of a folder that mark another one as unfinished."""
@@ -258,13 +243,11 @@ class SkippedEntries:
                     self._unfinished.add(path)
 
     def select_footage(self, videos: Sequence[PathT]) -> list[PathT]:
-        """Return the videos without those that are skipped for their content, or for a file beside them."""
+        """Return the videos without those that are skipped for a file beside them."""
         footage = []
         for path in videos:
             if path in self._unfinished:
                 self._paths[DOWNLOADS].add(path)
-            elif isinstance(path, Path) and _is_text_file(path):
-                self._paths[TEXT_FILES].add(path)
             else:
                 footage.append(path)
         proxies = find_proxies(footage)
@@ -277,7 +260,7 @@ class SkippedEntries:
         if not found:
             return
         kinds = []
-        for rule, paths in found.items():
+        for rule, paths in sorted(found.items(), key=lambda item: item[0].kind):
             more = ", …" if len(paths) > 1 else ""
             kinds.append(f"{rule.kind}: {len(paths)} ({escape_unprintable(min(paths).name)}{more})")
         level = logging.INFO if all(rule.is_routine for rule in found) else logging.WARNING

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, partial
 from itertools import chain, count, groupby
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
@@ -28,11 +29,12 @@ from ..errors import (
 )
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.archives.packed_video import PackedVideo
-from ..media.archives.tar import TarReader
+from ..media.file_kinds import classify_file
 from ..media.fingerprint import Fingerprint
 from ..media.identity import Frames, get_stem
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES, is_series_path
 from ..media.memory_sources import MemoryVideo
+from ..media.source_paths import source_or_member_exists
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..messages import Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
@@ -61,9 +63,10 @@ from ..storage.locations import (
     relative_parent,
     to_local_path,
 )
-from ..storage.member_paths import has_archive_suffix, split_member_path, strip_archive_suffix
+from ..storage.member_paths import has_archive_suffix, list_later_parts, split_member_path, strip_archive_suffix
 from .archive_scan import (
     ScannedArchive,
+    SpreadFrameDetector,
     expand_seekable,
     expand_without_repeats,
     find_sequential_archive,
@@ -71,9 +74,12 @@ from .archive_scan import (
 )
 from .folder_scan import expand_path
 from .skip_rules import SkippedEntries
+from .tree_scan import report_left_out
 
 log = logging.getLogger(__name__)
 
+BRACE_RANGE = re.compile(r"\{(\d+)\.\.(\d+)\}")
+MAX_BRACE_RANGE = 1_000_000
 SHORT_NAME_CHARS = 30  # a name this short fits in any file system, and a shortened name keeps as many characters
 
 VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
@@ -206,8 +212,14 @@ def iter_videos(
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
         items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
+        later_parts = set[str]()  # of split archives: a glob matches them too
         for index, item in enumerate(items):
-            found = _expand_input(item, index, pattern, output_path, recursive)
+            found = []
+            for video in _expand_input(item, index, pattern, output_path, recursive):
+                path = video.path
+                if path not in later_parts:
+                    later_parts.update(list_later_parts(path))
+                    found.append(video)
             if len(found) == 1 and isinstance(found[0], ScannedArchive):
                 found = [Video(found[0].source)]
             has_videos = False
@@ -238,14 +250,28 @@ def _expand_input(
     if isinstance(item, str) and not item.strip():
         raise SettingsError(EMPTY_PATH_MESSAGE)
     location = os.fspath(item)
+    if "{" in location and BRACE_RANGE.search(location) and not source_or_member_exists(location):
+        paths = _expand_brace_range(location)
+        return [video for path in paths for video in _expand_input(path, index, pattern, output_path, recursive)]
     if is_glob(location):
         return _glob_remote(location)
     if recursive and _is_remote_folder(location):
         videos = _glob_remote(f"{location.rstrip('/')}/**/{pattern or '*'}")
         selected = [video for video in videos if pattern or video.path.lower().endswith(VIDEO_SUFFIXES)]
-        return selected or [video for video in videos if isinstance(video, ScannedArchive)]
+        selected = selected or [video for video in videos if isinstance(video, ScannedArchive)]
+        kinds = {PurePosixPath(video.path): classify_file(video.path) for video in videos}
+        report_left_out(location, kinds, [PurePosixPath(video.path) for video in selected])
+        return selected
     files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path, recursive=recursive)
     return [Video(item)] if files is None else list(map(_to_scanned_video, files))
+
+
+def _expand_brace_range(location: str) -> list[str]:
+    """Expand the first range as a shell does: `{08..10}.tar` is `08.tar`, `09.tar` and `10.tar`."""
+    before, first, last, after = BRACE_RANGE.split(location, maxsplit=1)
+    if not 0 <= int(last) - int(first) < MAX_BRACE_RANGE:
+        raise SettingsError(f"{display_location(location)}: expected an ascending range of at most {MAX_BRACE_RANGE:,}")
+    return [f"{before}{number:0{len(first)}d}{after}" for number in range(int(first), int(last) + 1)]
 
 
 def _glob_remote(url_pattern: str) -> list[Video]:
@@ -339,10 +365,11 @@ def iter_task_groups(
 
     addresses = LocalAddresses(folders)
     member_indices = count(-1, -1)
+    name_tasks = partial(_name_tasks, choose_name=choose_name, by_name=by_name, detector=SpreadFrameDetector())
     for archive, group in groupby(_assign_shards(videos, num_shards), key=lambda entry: entry.archive):
         if archive is None:
             indexed = ((entry.position, entry.video) for entry in group if is_needed(entry))
-            for task in _name_tasks(_create_tasks(indexed, run, folders), choose_name, by_name):
+            for task in name_tasks(_create_tasks(indexed, run, folders)):
                 if task.index % num_shards == shard:
                     yield task
             continue
@@ -350,7 +377,7 @@ def iter_task_groups(
         if given:
             members = expand_without_repeats(given, run.pattern)
             tasks = (_create_task(next(member_indices), member, run, folders, addresses) for member in members)
-            yield ArchiveTasks(archive, _name_tasks(tasks, choose_name, by_name))
+            yield ArchiveTasks(archive, name_tasks(tasks))
 
 
 class _Assignment(NamedTuple):
@@ -385,10 +412,14 @@ def select_shard(videos: Sequence[Video], run: RunSettings) -> Sequence[Video]:
 
 
 def _name_tasks(
-    tasks: Iterable[Task], choose_name: Callable[[Task], Task] | None, by_name: dict[str, Video] | None
+    tasks: Iterable[Task],
+    choose_name: Callable[[Task], Task] | None,
+    by_name: dict[str, Video] | None,
+    detector: SpreadFrameDetector,
 ) -> Iterator[Task]:
     """Give the tasks their final names, and compare them with those in `by_name`, to which they are added."""
     for task in tasks:
+        detector.check(task.packed)
         if choose_name is not None:
             task = choose_name(task)
         first = task.video
@@ -455,20 +486,20 @@ def get_output_name(video: Video, identity: Identity, input_root: Location | Non
 
 
 def list_member_names(video: Video, identity: Identity) -> list[str]:
-    """Return the output names to try for `shard.tar/clips/a.left.mp4`: `clips/a`, `clips/a.left`, `shard/clips/a.left`.
+    """Return the output names to try for `shard.tar/clips/a.mp4`: as if unpacked in place, and then in a folder.
 
-    The first is WebDataset's key, which only a tar archive has.
+    These are `clips/a` and `shard/clips/a`. The key of a WebDataset sample comes before them.
     """
     member = split_member_path(identity.address)
     assert member is not None and identity.packed is not None
     path = PurePosixPath(member.name)
     folder = path.parent.parent if is_series_path(member.name) else path.parent
-    has_key = identity.packed.archive.reader_type is TarReader and not identity.packed.is_frames
-    key = identity.name.partition(".")[0] if has_key else ""
     name = (folder / video.named(identity.name)).as_posix()
     qualified = f"{strip_archive_suffix(Path(member.archive).name).lstrip('.') or '_'}/{name}"
-    names = [(folder / video.named(key)).as_posix()] if key else []
-    return list(dict.fromkeys([*names, name, qualified, f"{qualified}-{short_hash(identity.address, DIGEST_DIGITS)}"]))
+    names = [name, qualified, f"{qualified}-{short_hash(identity.address, DIGEST_DIGITS)}"]
+    if identity.packed.has_key:
+        names.insert(0, (folder / video.named(identity.name.partition(".")[0])).as_posix())
+    return names
 
 
 def _is_duplicate(task: Task, other: Video) -> bool:

@@ -38,6 +38,7 @@ from ..storage.locations import (
 )
 from ..storage.member_paths import MemberPath, join_member_path, split_member_path, strip_archive_suffix
 from .archives.archive import open_archive
+from .archives.base import SMALL_BUFFER_BYTES
 from .archives.packed_video import PackedVideo
 from .formats.npy import NPY_SUFFIX
 from .image_folders import is_series_path, list_images
@@ -104,7 +105,11 @@ class Identity:
         if self.packed is None:
             return read_version(path)
         status = stat_source(path)
-        size = self.packed.size_bytes if status.st_size == self.packed.archive.size_bytes else 0  # or it is unknown
+        archive = self.packed.archive
+        has_kept_size = status.st_size == archive.size_bytes or any(
+            status.st_size == part.size for part in archive.parts
+        )
+        size = self.packed.size_bytes if has_kept_size else 0  # or it is unknown
         return FileVersion(size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
 
     def with_version(self, version: FileVersion) -> Identity:
@@ -221,7 +226,7 @@ def identify(
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
     name = name if file is location else Path(file).name
-    is_stills = _is_frame_stack(name, lambda: Path(file).open("rb"))  # noqa: SIM115
+    is_stills = _is_frame_stack(name, lambda: Path(file).open("rb", SMALL_BUFFER_BYTES))  # noqa: SIM115
     return Identity(
         get_stem(name),
         location,

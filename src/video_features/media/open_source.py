@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from dataclasses import replace
 from io import BytesIO
@@ -13,7 +12,9 @@ from typing import IO, cast
 import numpy as np
 
 from ..errors import MediaError
+from ..messages import Message
 from ..storage.locations import is_http_url, is_remote, to_local_path
+from ..storage.member_paths import find_archive_format
 from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
 from .checks.placeholders import describe_pointer
@@ -27,19 +28,6 @@ from .sample_digest import PLAYLIST_TAG
 from .source import MediaSource, SourceWarnings
 from .source_paths import is_frame_folder
 from .timeline.segments import Segment
-
-# {signature at the start of the file: (format, command that unpacks it)}
-ARCHIVE_SIGNATURES = {
-    rb"PK(\x03\x04|\x05\x06|\x07\x08)": ("ZIP", "unzip"),
-    # Pre-POSIX tar has no magic: match a member's name, then its mode, owner, group, size, time and checksum in octal.
-    rb".{257}ustar[ \0]|[^\0].{99}([0-7 ]{6}[0-7 \0][ \0]){3}[0-7 \0]{32}": ("tar", "tar -xf"),
-    rb"7z\xbc\xaf\x27\x1c": ("7z", "7z x"),
-    rb"Rar!\x1a\x07": ("RAR", "unrar x"),
-    rb"\x1f\x8b\x08": ("gzip", "tar -xf or gunzip"),
-    rb"BZh[1-9]1AY&SY": ("bzip2", "tar -xf or bunzip2"),
-    rb"\xfd7zXZ\0": ("xz", "tar -xf or unxz"),
-    rb"\x28\xb5\x2f\xfd": ("Zstandard", "tar -xf or unzstd"),
-}
 
 
 def open_source(
@@ -101,8 +89,9 @@ def open_source(
 def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
     try:
         files = packed.list_files()
+        packed.verify()
     except DamagedArchiveError as error:
-        raise MediaError(f"{identity.location}: {error}") from None
+        raise MediaError(Message("{}: {}", identity.location, error)) from None
     except OSError as error:
         raise MediaError(f"{identity.location}: cannot be decompressed ({error.strerror})") from error
     if packed.is_frames:
@@ -168,9 +157,10 @@ def _open_file(
 
 def _check_not_archive(head: bytes, location: str) -> None:
     """Raise MediaError for an archive, in which FFmpeg would join the frames of all members into one video."""
-    for signature, (name, command) in ARCHIVE_SIGNATURES.items():
-        if re.match(signature, head, re.DOTALL):
-            raise MediaError(
-                f"{location}: an archive ({name}), not a video",
-                hints=[f"unpack it with {command}, and pass the unpacked files"],
-            )
+    found = find_archive_format(head)
+    if found is not None:
+        name, command = found
+        raise MediaError(
+            f"{location}: an archive ({name}), not a video",
+            hints=[f"unpack it with {command}, and pass the unpacked files"],
+        )

@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, TypeVar
+from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
 from ..errors import MediaError, VideoFeaturesError, format_exception
 from ..storage.filesystems import READ_TIMEOUT_SECONDS, describe_url_error, open_filesystem
@@ -75,27 +75,33 @@ def resolve_redirects(url: str) -> str:
     return str(_with_retries(url, partial(fs.info, path)).get("url", url))
 
 
-def open_remote(url: str) -> IO[bytes]:
-    """Open a URL for random access. Raises MediaError if that fails."""
+def open_remote(url: str, *, reads_ahead: bool = True) -> IO[bytes]:
+    """Open a URL for random access. Raises MediaError if that fails.
+
+    Args:
+        reads_ahead: If False, each read is a request for just its bytes. Read a file of up to `BLOCK_BYTES` at once.
+    """
     if is_redacted(url):
         raise _url_error(url, "the URL had a query or credentials, which are not stored; pass the full URL again")
     fs, path = open_filesystem(url, error=MediaError)
-    file: Any = _open_http(url, fs, path) if is_http_url(url) else InterruptibleFile(_open_object(url, fs, path))
-    return file
+    options = {} if reads_ahead else {"cache_type": "none", "block_size": BLOCK_BYTES}
+    if is_http_url(url):
+        return cast(IO[bytes], _open_http(url, fs, path, **options))
+    return cast(IO[bytes], InterruptibleFile(_open_object(url, fs, path, **options)))
 
 
 def _url_error(url: str, reason: str) -> MediaError:
     return MediaError(f"{display_location(url)}: {reason}")
 
 
-def _open_object(url: str, fs: Any, path: str) -> IO[bytes]:
+def _open_object(url: str, fs: Any, path: str, **options: Any) -> IO[bytes]:
     try:
-        return fs.open(path, "rb")
+        return fs.open(path, "rb", **options)
     except Exception as error:  # each fsspec implementation raises its own error types
         raise _url_error(url, f"cannot be opened ({describe_url_error(error, url)})") from None
 
 
-def _open_http(url: str, fs: Any, path: str) -> Any:
+def _open_http(url: str, fs: Any, path: str, **options: Any) -> Any:
     """Open a file that is read by range requests or, if the server has none, a temporary copy of it."""
     info = _with_retries(url, partial(fs.info, path))
     if info.get("mimetype") == MJPEG_STREAM_TYPE:
@@ -104,7 +110,7 @@ def _open_http(url: str, fs: Any, path: str) -> Any:
     if info.get("mimetype") in HTML_TYPES:
         _check_not_html(url, fs, path, info.get("url", url))
     if size and info.get("partial", True):
-        file = fs.open(path, "rb", size=size)
+        file = fs.open(path, "rb", size=size, **options)
         if _supports_ranges(url, file):
             return InterruptibleFile(file, lambda size: _with_retries(url, partial(file.read, size)))
         file.close()

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from ..errors import MediaError
-from ..storage.member_paths import split_member_path
+from ..storage.member_paths import split_member_path, stat_archive
 from .archives.archive import open_archive
 from .image_folders import is_series_path
 
@@ -18,7 +18,7 @@ def stat_source(path: str | Path) -> os.stat_result:
     """
     member = split_member_path(str(path))
     if member is not None:
-        return Path(member.archive).stat()
+        return stat_archive(member.archive)
     try:
         return os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
     except FileNotFoundError:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Protocol
 
-from .member_paths import split_member_path
+from .member_paths import split_member_path, stat_archive
 
 NTFS_TICK_NS = 100
 FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
@@ -53,7 +53,7 @@ def is_unchanged_at(path: str, saved: FileFacts) -> bool:
     """
     member = split_member_path(path)
     try:
-        status = os.stat(path if member is None else member.archive)  # noqa: PTH116  # a Path is slower
+        status = os.stat(path) if member is None else stat_archive(member.archive)  # noqa: PTH116  # a Path is slower
     except (OSError, ValueError):
         return False
     size = status.st_size if member is None else None

@@ -15,6 +15,7 @@ from ...errors import SettingsError, escape_unprintable
 from ...media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
 from ...storage.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
+from ...storage.member_paths import split_member_path
 from .cells import has_media_suffix, path_exists
 from .root_listing import RootListing
 
@@ -94,7 +95,8 @@ class VideoRoot:
         if not existing:
             return joined
         first, *others = existing
-        others = [other for other in others if not Path(other).samefile(first)]  # most systems ignore letter case
+        if split_member_path(first) is None:  # most file systems ignore letter case
+            others = [other for other in others if not Path(other).samefile(first)]
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
         return first

@@ -4,6 +4,7 @@ in the table            found as, if no other file fits
 a, a.mp4 or cam1/a      2024/cam1/a.mkv, or the folder of frames 2024/cam1/a
 a, from 117 to 127 s    diving/a_000117_000127.mp4 (Kinetics) or a_000117.mp4 (VGGSound)
 /old/disk/cam1/a.mp4    cam1/a.mp4, or else a.mp4 (see `VideoNames`)
+train/a.mp4             train/00.tar/a.mp4 or train.zip/a.mp4, unless there is such a plain file
 """
 
 from __future__ import annotations
@@ -13,19 +14,29 @@ import os
 import posixpath
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cache, cached_property
 from pathlib import Path, PureWindowsPath
 from unicodedata import normalize
 
-from ...errors import escape_unprintable, pluralize
+from ...errors import MediaError, escape_unprintable, pluralize
+from ...media.archives.archive import open_archive
 from ...media.image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
-from ...outputs.readers.saved_videos import split_path
+from ...media.video_spec import Video
+from ...outputs.readers.saved_videos import get_fingerprint, split_path
 from ...outputs.readers.video_names import VideoNames, describe_file
 from ...storage.locations import absolute_path, is_remote
-from ...storage.member_paths import has_archive_suffix, strip_archive_suffix
-from ..archive_scan import ScannedArchive, expand_archive
+from ...storage.member_paths import (
+    get_holding_file,
+    is_archive,
+    list_unpacked_paths,
+    split_member_path,
+    strip_archive_suffix,
+    without_later_parts,
+)
+from ..archive_scan import is_unlisted, list_archive_files
 from ..folder_walk import walk_files
+from ..tree_scan import is_plain_table, may_hold_videos, report_left_out
 from .cells import has_media_suffix, path_exists
 
 log = logging.getLogger(__name__)
@@ -34,31 +45,55 @@ CUT_JOURNAL_NAME = ".cut.jsonl"  # marks a folder of clips that `cut` has writte
 CLIP_NAMES = (re.compile(r"(.+)_(\d+(?:\.\d+)?)_(\d+(?:\.\d+)?)"), re.compile(r"(.+)_(\d{6})"))
 KINETICS_NAME = re.compile(r"(.+)_\d{6}_\d{6}")
 
+FilesByKey = dict[Hashable, list[str]]  # by stem, and by (ID, start, end) or (ID, start)
+
 
 class RootListing:
     """The videos, audio files and folders of frames below a folder, which is listed on first use."""
 
     def __init__(self, root: str) -> None:
         self._root = root
+        self._has_reported_twin = False
 
     def find(self, name: str) -> list[str]:
         """Return the best matches of a relative path or an ID."""
-        return self._select(name, self._by_stem.get(_get_stem(name), []))
+        return self._find(name, [_get_stem(name)])
 
     def find_clips(self, name: str, start: float | None, end: float | None) -> list[str]:
         """Return the files that are named after an ID and a time range. Without times, any of Kinetics' names fits."""
         stem = _get_stem(name)
-        return self._select(name, self._by_range.get((stem, start, end)) or self._by_range.get((stem, start), []))
+        return self._find(name, [(stem, start, end), (stem, start)])
 
     def has_namesake(self, path: str) -> bool:
-        return _get_stem(path) in self._by_stem
+        return _get_stem(path) in self._plain or _get_stem(path) in self._packed
+
+    def _find(self, name: str, keys: Sequence[Hashable]) -> list[str]:
+        """Plain files come first, as they often lie beside the archives that they were unpacked from."""
+        files = self._select(name, _look_up(self._plain, keys))
+        if not files:
+            has_plain_clip = (keys[0], None, None) in self._plain  # which `find_clips` finds without decompressing
+            return [] if has_plain_clip else self._select(name, _look_up(self._packed, keys))
+        if len(files) == 1 and not self._has_reported_twin:
+            self._report_twin(name, files[0], self._select(name, _look_up(self._cheaply_packed, keys)))
+        return files
+
+    def _report_twin(self, name: str, file: str, members: list[str]) -> None:
+        for member in members:
+            first, second = get_fingerprint(file), get_fingerprint(member)
+            if first is not None and second is not None and first.size_bytes != second.size_bytes:
+                self._has_reported_twin = True
+                text = (
+                    f"{name} fits several videos: using {file}, and not {member}; list such videos with their folders"
+                )
+                log.warning("%s", escape_unprintable(text))
+                return
 
     def _select(self, name: str, files: list[str]) -> list[str]:
         """Keep the files in the name's folders. Prefer its own suffix, then videos, then the root's own level."""
         if not files:
             return []
         *folders, file_name = _split(name)
-        files = [file for file in files if _split(file)[-len(folders) - 1 : -1] == folders]
+        files = [file for file in files if _is_in_folders(file, folders)]
         audio = [file for file in files if file.lower().endswith(AUDIO_SUFFIXES)]
         videos = [file for file in files if _is_media(file) and file not in audio]
         if _is_media(name):
@@ -69,44 +104,38 @@ class RootListing:
         return [file for file in files if Path(file).parent == Path(self._root, *folders)] or files
 
     @cached_property
-    def _files(self) -> list[str]:
+    def _walk(self) -> list[Path]:
+        return [] if split_member_path(self._root) else without_later_parts(walk_files(Path(self._root)))
+
+    @cached_property
+    def _plain(self) -> FilesByKey:
         root = Path(self._root)
         has_clips = cache(lambda folder: folder != root and (folder / CUT_JOURNAL_NAME).exists())
         found = set()
-        archives = [root] if has_archive_suffix(root.name) and root.is_file() else []
-        for file in walk_files(root):
+        for file in self._walk:
             if _is_media(file.name) and not has_clips(file.parent):
                 found.add(str(file))
             elif file.suffix.lower() in IMAGE_SUFFIXES and file.parent != root:
                 found.add(str(file.parent))
-            elif has_archive_suffix(file.name):
-                archives.append(file)
-        if not any(map(_is_media, found)):  # as in a scan
-            unpacked = set(map(_get_stem, found))
-            for archive in archives:
-                videos = expand_archive(ScannedArchive(archive), warns=False)
-                found.update(video.path for video in videos if _get_stem(video.path) not in unpacked)
-        return sorted(found)
+        return _group_by_key(found)
 
     @cached_property
-    def _by_stem(self) -> dict[str, list[str]]:
-        files = defaultdict[str, list[str]](list)
-        for file in self._files:
-            files[_get_stem(file)].append(file)
-        return files
+    def _archives(self) -> list[str]:
+        if split_member_path(self._root):
+            return [self._root]
+        return [str(file) for file in self._walk if is_archive(str(file))]
 
     @cached_property
-    def _by_range(self) -> dict[tuple[object, ...], list[str]]:
-        clips = defaultdict[tuple[object, ...], list[str]](list)
-        for stem, files in self._by_stem.items():
-            for pattern in CLIP_NAMES:
-                if match := pattern.fullmatch(stem):
-                    video_id, *times = match.groups()
-                    key = (video_id, *map(float, times))
-                    clips[key] += files
-            if match := KINETICS_NAME.fullmatch(stem):
-                clips[match[1], None, None] += files
-        return clips
+    def _packed(self) -> FilesByKey:
+        """The videos in the archives, which are listed only if a name fits no plain file."""
+        unsupported = [file for file in self._walk if may_hold_videos(file) and not is_archive(str(file))]
+        report_left_out(self._root, dict.fromkeys(unsupported, "archive"), [])
+        return _group_by_key(path for archive in self._archives for path in _list_packed_videos(archive, warns=True))
+
+    @cached_property
+    def _cheaply_packed(self) -> FilesByKey:
+        archives = (archive for archive in self._archives if not is_unlisted(Video(archive)))
+        return _group_by_key(path for archive in archives for path in _list_packed_videos(archive, warns=False))
 
     def find_moved(self, paths: Collection[str]) -> dict[str, str]:
         """Return `{missing path: its file under root}`, by the rule that matches names with saved videos."""
@@ -116,7 +145,8 @@ class RootListing:
         tails = {path: find_longest_tail(path, root) for path in names if path not in present}
         if not tails:
             return {}
-        known = [*self._files, *present]
+        by_key = self._plain if all(_get_stem(path) in self._plain for path in tails) else self._packed | self._plain
+        known = [*(file for key, files in by_key.items() if isinstance(key, str) for file in files), *present]
         known += [tail for tail in tails.values() if tail]  # a tail may be a folder of frames
         files = {str(absolute_path(file)): file for file in known}
         matches = VideoNames(list(map(describe_file, sorted(files)))).match_all(names.values())
@@ -146,6 +176,42 @@ class RootListing:
                 "%s found by name under the video root: %s → %s", pluralize(len(moved), "missing video"), old, new
             )
         return moved
+
+
+def _list_packed_videos(archive: str, *, warns: bool) -> set[str]:
+    try:
+        members = list_archive_files(archive)
+        damage = open_archive(get_holding_file(archive)).damage
+    except (OSError, MediaError) as error:
+        members, damage = {}, f"unreadable ({error})"
+    if warns and damage and not is_plain_table(archive):
+        log.warning("%s", escape_unprintable(f"{archive}: may have further videos, but is {damage}"))
+    if warns:
+        report_left_out(archive, {Path(path): "archive" for path in members if members[path].kind == "archive"}, [])
+    found = {path for path, member in members.items() if member.kind in ("video", "audio") or _is_media(path)}
+    return found | {posixpath.dirname(path) for path, member in members.items() if member.kind == "image"}
+
+
+def _group_by_key(files: Iterable[str]) -> FilesByKey:
+    by_key = defaultdict[Hashable, list[str]](list)
+    for file in sorted(set(files)):
+        stem = _get_stem(file)
+        by_key[stem].append(file)
+        for pattern in CLIP_NAMES:
+            if match := pattern.fullmatch(stem):
+                video_id, *times = match.groups()
+                by_key[(video_id, *map(float, times))].append(file)
+        if match := KINETICS_NAME.fullmatch(stem):
+            by_key[match[1], None, None].append(file)
+    return dict(by_key)
+
+
+def _look_up(files: FilesByKey, keys: Sequence[Hashable]) -> list[str]:
+    return next((files[key] for key in keys if key in files), [])
+
+
+def _is_in_folders(file: str, folders: list[str]) -> bool:
+    return any(_split(path)[-len(folders) - 1 : -1] == folders for path in list_unpacked_paths(file))
 
 
 def find_longest_tail(path: str, root: str) -> str | None:

@@ -2,30 +2,45 @@
 
 from __future__ import annotations
 
+import io
 import json
+import logging
 import os
 import posixpath
+import re
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Iterator
-from functools import cache, cached_property
-from itertools import count
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from functools import cache, cached_property, partial
+from itertools import count, islice
+from pathlib import Path, PurePosixPath
+from typing import IO
 
+from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
+from ...messages import Hint
 from ...storage.atomic_write import hash_files, short_hash
 from ...storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ...storage.locations import display_location, is_remote
-from ...storage.member_paths import join_member_path, normalize_member_name
+from ...storage.member_paths import join_member_path, normalize_member_name, suggest_unpacking
 from ..checks.placeholders import describe_pointer_file
-from ..image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES, is_series_path, list_images
+from ..file_kinds import classify_file
+from ..formats.npy import NPY_SUFFIX
+from ..image_folders import IMAGE_SUFFIXES, VIDEO_SUFFIXES, is_series_path, list_images
 from ..sample_digest import hash_samples
 from .archive_file import ArchiveFile
-from .base import ArchiveReader, DamagedArchiveError, Member, translate_damage
+from .base import BROKEN_LINK, ArchiveReader, DamagedArchiveError, Member, translate_damage
 from .packed_video import PackedVideo
+from .tar import TarReader
 
-LISTING_VERSION = 1
+log = logging.getLogger(__name__)
+
+LISTING_VERSION = 2
+MAX_SNIFFED_BYTES = 4 << 20  # of a compressed stream, which cannot go back; enough to reach a GIF's second frame
+MAX_LINK_DEPTH = 40  # as on Linux
+FIELD_NAME = re.compile(r"(\.[a-z][a-z0-9_-]*)+")  # `.video` in `KEY.video.mp4`, unlike the rest of `ID_60.0_210.0`
+SAMPLE_SUFFIXES = (".json", ".txt", ".cls")  # of a WebDataset sample's labels
 # Listings stay in memory, because a shuffled table visits all shards of a dataset in turn. A member takes about 500 B.
 MAX_KEPT_ARCHIVES = 2048
 MAX_KEPT_MEMBERS = 1_000_000
@@ -36,13 +51,17 @@ class Archive:
 
     Attributes:
         is_sequential: Whether reaching a member means decompressing those before it.
+        has_rows: See `ArchiveReader`.
         damage: Once the archive is listed, why members may be missing, or "".
     """
 
     def __init__(self, file: ArchiveFile) -> None:
         self.file = file
         with file.open() as opened:
-            self.is_sequential = file.reader_type(opened).is_sequential
+            reader = file.create_reader(opened)
+        self.is_sequential = reader.is_sequential
+        self.has_rows = reader.has_rows
+        self._has_samples = isinstance(reader, TarReader)
         self.damage = ""
         self._members: list[Member] = []  # so far
         self._by_name: dict[str, Member] = {}
@@ -64,7 +83,7 @@ class Archive:
 
     def may_have_videos(self) -> bool:
         with self.file.open() as opened, translate_damage():
-            return self.file.reader_type(opened).may_have_videos()
+            return self.file.create_reader(opened).may_have_videos()
 
     def iter_members(self) -> Iterator[Member]:
         """Yield the members in their stored order. A video can be read without rewinding right after it is yielded."""
@@ -76,11 +95,17 @@ class Archive:
                 return
             yield self._members[index]
 
+    def list_members(self) -> list[Member]:
+        """Return all members. Only now is it known which of them a later version has replaced."""
+        with self._lock:
+            while not self._is_complete:
+                self._advance()
+            return self._members
+
     def get_member(self, name: str) -> Member | None:
         with self._lock:
             if name not in self._by_name:
-                while not self._is_complete:  # to the end, so that the next run has the listing
-                    self._advance()
+                self.list_members()  # to the end, so that the next run has the listing
             return self._by_name.get(name)
 
     @cached_property
@@ -88,7 +113,9 @@ class Archive:
         """The members of each folder that has images, unless the damage may have taken some of them."""
         folders = defaultdict[str, list[Member]](list)
         visited: list[str] = []
-        for member in self.iter_members():
+        for member in self.list_members():
+            if member.is_optional:
+                continue
             folder = posixpath.dirname(member.name)
             folders[folder].append(member)
             if member.name.lower().endswith(IMAGE_SUFFIXES) and visited[-1:] != [folder]:
@@ -102,13 +129,20 @@ class Archive:
         """Return whether a name is that of a member, of a folder of frames, or of a series in one."""
         return self.get_member(name) is not None or _get_frame_folder(name) in self.frame_folders
 
+    def has_only_frames(self, folder: str) -> bool:
+        """Return whether a folder has images, and no videos beside them."""
+        members = self.frame_folders.get(folder, [])
+        return bool(members) and not any(member.name.lower().endswith(VIDEO_SUFFIXES) for member in members)
+
     def find_video(self, name: str, location: str) -> PackedVideo:
         """Return a member, or a folder or series of frames. Errors start with `location`."""
         member = self.get_member(name)
         if member is not None:
+            if member.problem:
+                raise MediaError(f"{location}: {member.problem}", hints=["unpack the archive"])
             if not member.size:
                 raise MediaError(f"{location}: an empty file")
-            return PackedVideo(self.file, name, [member])
+            return PackedVideo(self.file, name, [member], is_sequential=self.is_sequential, has_key=self._has_key(name))
         if self.damage and not (name and self.has(name)):
             raise MediaError(f"{location}: the archive is {self.damage}")
         if not name:
@@ -117,26 +151,50 @@ class Archive:
             raise MediaError(f"{location}: no such file in the archive")
         members = {Path(member.name): member for member in self.frame_folders[_get_frame_folder(name)]}
         images = list_images(Path(name), location, {path: member.size for path, member in members.items()})
-        return PackedVideo(self.file, name, [members[path] for path in images.paths], is_frames=True)
+        frames = [members[path] for path in images.paths]
+        return PackedVideo(self.file, name, frames, is_frames=True, is_sequential=self.is_sequential)
+
+    def _has_key(self, name: str) -> bool:
+        """Return True for `KEY.video.mp4`, unless the dots are part of an ID, or the key belongs to `KEY.mp4`."""
+        folder, stem = posixpath.split(posixpath.splitext(name)[0])
+        key, dot, _ = stem.partition(".")
+        if not (self._has_samples and key and dot):
+            return False
+        sample = posixpath.join(folder, key)
+        is_sample = FIELD_NAME.fullmatch(stem.removeprefix(key)) is not None
+        if not is_sample and not self.is_sequential:  # where looking costs no further pass
+            is_sample = any(self.get_member(sample + suffix) for suffix in SAMPLE_SUFFIXES)
+        return is_sample and sample not in self._video_stems
+
+    @cached_property
+    def _video_stems(self) -> set[str]:
+        return {posixpath.splitext(member.name)[0] for member in self.list_members() if member.kind == "video"}
 
     def _find_only_frame_folder(self, location: str) -> str:
-        media = [member.name for member in self._members if self._is_media(member)]
+        media = [member.name for member in self._members if member.kind in ("video", "audio")]
         if not media and ("" in self.frame_folders or len(self.frame_folders) == 1):
             return min(self.frame_folders)
         examples = media or list(self.frame_folders)
         if not examples:
-            raise MediaError(f"{location}: the archive has no videos, audio files or frames")
+            raise self._explain_missing_videos(location)
         hint = f"give one of its members, such as {join_member_path(location, examples[0])}"
         raise MediaError(f"{location}: an archive, not one video", hints=[hint])
 
-    def _is_media(self, member: Member) -> bool:
-        return self.file.reader_type.has_only_videos or member.name.lower().endswith((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES))
+    def _explain_missing_videos(self, location: str) -> MediaError:
+        for member in self._members:
+            if member.kind == "archive":
+                cause = f"{location}: has nested archives, such as {member.name}"
+                return MediaError(cause, hints=[f"{suggest_unpacking(location)}, and give those"])
+        hints = []
+        if any(member.name.endswith(NPY_SUFFIX) for member in self._members):
+            hints.append(Hint("{pattern} reads arrays of frames", pattern=f"*{NPY_SUFFIX}"))
+        return MediaError(f"{location}: the archive has no videos, audio files or frames", hints=hints)
 
     def _advance(self) -> None:
         """Read one more member, or complete the listing."""
         if self._scanner is None and self.is_listed:
             return
-        scanner = self._scanner or self._scan()
+        scanner = self._scanner or islice(self._scan(), len(self._members), None)
         self._scanner = None  # after an I/O error or an interrupt, the next call starts over
         try:
             member = next(scanner, None)
@@ -144,33 +202,61 @@ class Archive:
             self.damage = describe_pointer_file(self.file) or str(error)
             member = None
         if member is None:
-            self._is_complete = True
+            self._set_listing(_resolve_symlinks(_prefer_last_versions(self._members)))
             self._save_listing()
             return
         self._scanner = scanner
-        if member.name not in self._by_name:
-            self._members.append(member)
-            self._by_name[member.name] = member
+        self._members.append(member)
+        self._by_name[member.name] = member
+
+    def _set_listing(self, members: list[Member]) -> None:
+        self._members = members
+        self._by_name = {member.alias: member for member in members if member.alias}
+        self._by_name.update((member.name, member) for member in members)
+        self._is_complete = True
+        self._scanner = None
 
     def _scan(self) -> Iterator[Member]:
         occurrences = Counter[str]()
+        latest: dict[str, Member] = {}  # by stored name
         with self.file.open() as file, translate_damage():
-            reader = self.file.reader_type(file)
+            reader = self.file.create_reader(file)
             for stored in reader.iter_members():
                 raise_if_stopped()
+                path = posixpath.normpath(stored.name).lstrip("/")
                 name = normalize_member_name(stored.name) or "_"
-                while name in occurrences:  # a second a.mp4 becomes a~2.mp4
+                while name in occurrences:
                     occurrences[name] += 1
-                    stem, suffix = posixpath.splitext(name)
-                    name = f"{stem}~{occurrences[name]}{suffix}"
+                    name = _number_name(name, occurrences[name])
                 occurrences[name] = 1
-                member = stored._replace(name=name)
-                yield self._with_digests(member, reader) if self.is_sequential and self._is_media(member) else member
+                member = self._inspect(stored._replace(name=name), reader)
+                is_hard_link = member.link is not None and not member.problem
+                if is_hard_link:
+                    member = _follow_link(member, latest.get(str(member.link)))
+                if path in latest and not self.has_rows:
+                    member = member._replace(replaces=latest[path].replaces or latest[path].name)
+                latest[path] = member
+                yield member
 
-    def _with_digests(self, member: Member, reader: ArchiveReader) -> Member:
-        """With these, a member is recognized after a move without decompressing it again."""
-        files = PackedVideo(self.file, member.name, [member]).list_files(reader)
-        return member._replace(sample_digest=hash_samples(files), sha256=hash_files(files))
+    def _inspect(self, member: Member, reader: ArchiveReader) -> Member:
+        """Add a member's kind and, where reaching it again is costly, the digests that recognize it after a move."""
+        name = posixpath.basename(member.name)
+        kind = member.kind or classify_file(name)
+        if member.link is not None or member.problem:
+            return member._replace(kind=kind)
+        open_member: Callable[[], IO[bytes]] = partial(reader.open, member)
+        if self.is_sequential and kind in ("video", "audio"):
+            files = PackedVideo(self.file, member.name, [member]).list_files(reader)
+            member = member._replace(sample_digest=hash_samples(files), sha256=hash_files(files))
+            open_member = files[0].open
+        elif self.is_sequential:
+            open_member = partial(_read_start, reader, member)
+        elif is_remote(self.file.location):  # as in object storage, names decide
+            return member._replace(kind=kind)
+        # A damaged member fails when it is read.
+        with log_and_ignore(DamagedArchiveError, log, "Judging %s by its name", name), translate_damage():
+            kind = member.kind or classify_file(name, open_member)
+        return member._replace(kind=kind)
 
     @cached_property
     def _cache_key(self) -> str:
@@ -189,15 +275,64 @@ class Archive:
         text = read_cache_entry(self._cache_path, self._cache_key)
         if text is not None:
             self.damage, rows = json.loads(text)
-            self._members = [Member(*row) for row in rows]
-            self._by_name = {member.name: member for member in self._members}
-            self._is_complete = True
-            self._scanner = None
+            self._set_listing([Member(*row) for row in rows])
 
     def _save_listing(self) -> None:
         has_secrets = any(member.target != display_location(member.target) for member in self._members if member.target)
         if not has_secrets:
             write_cache_entry(self._cache_path, self._cache_key, json.dumps([self.damage, self._members]))
+
+
+def _read_start(reader: ArchiveReader, member: Member) -> IO[bytes]:
+    return io.BytesIO(reader.open(member).read(min(member.size, MAX_SNIFFED_BYTES)))
+
+
+def _number_name(name: str, number: int) -> str:
+    """The second `a.mp4` is `a~2.mp4`."""
+    stem, suffix = posixpath.splitext(name)
+    return f"{stem}~{number}{suffix}"
+
+
+def _prefer_last_versions(members: list[Member]) -> list[Member]:
+    """Give a name that is stored several times to its last member, as unpacking does. The others are numbered."""
+    last_versions = {member.replaces: member for member in members if member.replaces}
+    renamed = []
+    for member in members:
+        if member.name in last_versions:
+            member = member._replace(name=_number_name(member.name, 1), is_optional=True)
+        elif member.replaces and member is last_versions[member.replaces]:
+            member = member._replace(name=member.replaces, alias=member.name)
+        elif member.replaces:
+            member = member._replace(is_optional=True)
+        renamed.append(member)
+    return renamed
+
+
+def _follow_link(link: Member, target: Member | None) -> Member:
+    """Return a target's content under the name of a link."""
+    if target is None:
+        return link._replace(problem=BROKEN_LINK)
+    has_same_suffix = posixpath.splitext(link.name)[1] == posixpath.splitext(target.name)[1]
+    kind = target.kind if has_same_suffix else link.kind
+    return target._replace(name=link.name, kind=kind, alias=None, replaces=link.replaces, is_optional=link.is_optional)
+
+
+def _resolve_symlinks(members: list[Member]) -> list[Member]:
+    """Follow the links to files. A scan reaches a linked folder by its own path, so that link hides nothing."""
+    by_name = {member.name: member for member in members}
+    folders = {
+        str(folder) for name in set(map(posixpath.dirname, by_name)) for folder in PurePosixPath(name, "_").parents
+    }
+    resolved = []
+    for member in members:
+        for _ in range(MAX_LINK_DEPTH):
+            if member.link not in by_name:
+                break
+            member = _follow_link(member, by_name[member.link])
+        if member.link in folders:
+            member = member._replace(kind="other", problem="")
+        resolved.append(member)
+    return resolved
 
 
 def _get_frame_folder(name: str) -> str:

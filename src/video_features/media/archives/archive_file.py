@@ -12,18 +12,31 @@ import weakref
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 from ...errors import MediaError
 from ...storage.filesystems import describe_url_error
 from ...storage.locations import display_location, is_redacted, is_remote, why_not_a_file
-from ..remote_files import get_remote_size, open_remote
-from .base import ArchiveReader, FileSlice
+from ...storage.member_paths import has_archive_suffix, list_parts, stat_archive
+from ..remote_files import BLOCK_BYTES, InterruptibleFile, get_remote_size, open_remote
+from .base import SMALL_BUFFER_BYTES, ArchiveReader, FileSlice
 from .parquet import ParquetReader
 from .tar import TarReader
-from .zip import ZipReader
+from .zip import LOCAL_SIGNATURE, ZipReader
 
 READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": ZipReader}  # other suffixes are tar's
+JOINED_BUFFER_BYTES = 128 << 10  # each read opens a part
+MIN_REQUEST_BYTES = 2048  # the headers of a tar member
+MAX_READ_AHEAD_BYTES = 8 << 20
+READ_AHEAD_SHARE = 8  # an eighth of what has been read in sequence, which bounds the waste
+# Beyond this many members below this size, such as frames, a request for each tar header would take too long.
+MAX_SMALL_SKIPS = 1000
+SMALL_SKIP_BYTES = 128 << 10
+
+
+class Part(NamedTuple):
+    path: str
+    size: int
 
 
 @dataclass(frozen=True)
@@ -32,6 +45,7 @@ class ArchiveFile:
     size_bytes: int
     modified_ns: int | None = None
     changed_ns: int | None = None
+    parts: tuple[Part, ...] = ()  # if it is split
 
     @classmethod
     def stat(cls, location: str) -> ArchiveFile:
@@ -39,20 +53,34 @@ class ArchiveFile:
         if is_remote(location):
             size = None if is_redacted(location) else get_remote_size(location)
             return cls(location, _connect(location, None, os.getpid()).size if size is None else size)
-        status = os.stat(location)  # noqa: PTH116  # a Path takes longer than the system call
+        status = stat_archive(location)
         if not stat.S_ISREG(status.st_mode):
             raise MediaError(f"{location}: {why_not_a_file(Path(location))}")
         path = location if os.path.isabs(location) else str(Path.cwd() / location)  # noqa: PTH117
-        return cls(path, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        if has_archive_suffix(path):
+            return cls(path, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        parts = tuple(Part(part, Path(part).stat().st_size) for part in list_parts(path))
+        return cls(path, sum(part.size for part in parts), status.st_mtime_ns, status.st_ctime_ns, parts)
 
     @property
-    def reader_type(self) -> type[ArchiveReader]:
-        return READERS.get(posixpath.splitext(display_location(self.location))[1].lower(), TarReader)
+    def is_read_by_requests(self) -> bool:
+        """Whether it is remote, and a member costs only its own bytes."""
+        return is_remote(self.location) and not _connect(self.location, self.size_bytes, os.getpid()).is_downloaded
+
+    def create_reader(self, file: IO[bytes]) -> ArchiveReader:
+        """Return the reader for the result of `open`."""
+        suffix = posixpath.splitext(display_location(self.location))[1].lower()
+        if self.parts and file.read(len(LOCAL_SIGNATURE)) == LOCAL_SIGNATURE:
+            suffix = ".zip"
+        return READERS.get(suffix, TarReader)(file, is_remote=is_remote(self.location))
 
     def open_range(self, start: int, size: int) -> IO[bytes]:
         """The result may be left to the garbage collector."""
         if is_remote(self.location):
-            return io.BufferedReader(_RemoteSlice(_connect(self.location, self.size_bytes, os.getpid()), start, size))
+            connection = _connect(self.location, self.size_bytes, os.getpid())
+            return io.BufferedReader(_RemoteSlice(connection, start, size), buffer_size=1)  # the connection has one
+        if self.parts:
+            return io.BufferedReader(_JoinedSlice(self.parts, start, size), JOINED_BUFFER_BYTES)
         return open_local_range(self.location, start, size)
 
     def open(self, mode: str = "rb", buffering: int = -1) -> IO[bytes]:
@@ -61,7 +89,18 @@ class ArchiveFile:
 
 def open_local_range(path: str, start: int, size: int) -> IO[bytes]:
     file = open(path, "rb", buffering=0)  # noqa: PTH123, SIM115
-    return io.BufferedReader(FileSlice(file, start, size, owns_file=True))
+    return io.BufferedReader(FileSlice(file, start, size, owns_file=True), SMALL_BUFFER_BYTES)
+
+
+class _JoinedSlice(FileSlice):
+    def _read_at(self, offset: int, count: int) -> bytes:
+        for part in self._file:
+            if offset < part.size:
+                with Path(part.path).open("rb", buffering=0) as file:
+                    file.seek(offset)
+                    return file.read(min(count, part.size - offset))
+            offset -= part.size
+        return b""
 
 
 class _Connection:
@@ -69,10 +108,33 @@ class _Connection:
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self.file = open_remote(url)
+        self.file = open_remote(url, reads_ahead=False)
         self.close = weakref.finalize(self, self.file.close)
         self.size = self.file.seek(0, io.SEEK_END)
         self.lock = threading.Lock()
+        self.is_downloaded = self.size <= BLOCK_BYTES or not isinstance(self.file, InterruptibleFile)
+        self._block = b""  # the latest response
+        self._block_start = 0
+        self._sequence_start = 0  # from where the file has been read without a jump
+        self._num_small_skips = 0
+
+    def read(self, offset: int, count: int) -> bytes:
+        """Return up to `count` bytes."""
+        if not 0 <= offset - self._block_start < len(self._block):
+            start, size = (0, self.size) if self.size <= BLOCK_BYTES else (offset, self._plan_request(offset, count))
+            self.file.seek(start)
+            self._block, self._block_start = self.file.read(size), start
+        first = offset - self._block_start
+        return self._block[first : first + count]
+
+    def _plan_request(self, offset: int, count: int) -> int:
+        """Return how many bytes to request."""
+        skipped = offset - self._block_start - len(self._block)
+        self._num_small_skips = self._num_small_skips + 1 if 0 <= skipped <= SMALL_SKIP_BYTES else 0
+        if not 0 <= skipped <= MIN_REQUEST_BYTES and self._num_small_skips <= MAX_SMALL_SKIPS:
+            self._sequence_start = offset
+        read_ahead = min((offset - self._sequence_start) // READ_AHEAD_SHARE, MAX_READ_AHEAD_BYTES)
+        return max(count, read_ahead, MIN_REQUEST_BYTES)
 
 
 @lru_cache(2)
@@ -85,9 +147,8 @@ class _RemoteSlice(FileSlice):
     def _read_at(self, offset: int, count: int) -> bytes:
         connection: _Connection = self._file
         with connection.lock:
-            connection.file.seek(offset)
             try:
-                block = connection.file.read(count)
+                block = connection.read(offset, count)
             except MediaError:
                 raise
             except Exception as error:  # each fsspec implementation has its own types, and none means damage

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import io
+import posixpath
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import IO, Any, NamedTuple
 
 from ...errors import MediaError, VideoFeaturesError, is_access_error, one_line_message
+from ..file_kinds import FileKind
 
 MAX_MEMBER_BYTES = 64 << 30
 MAX_MEMBERS = 10_000_000
+SMALL_BUFFER_BYTES = 8192  # for headers and samples; since Python 3.14, the default is 128 KiB
+BROKEN_LINK = "a link whose target is not in the archive"
 
 
 class DamagedArchiveError(MediaError):
@@ -19,7 +23,7 @@ class DamagedArchiveError(MediaError):
 
 
 class Member(NamedTuple):
-    """A regular file in an archive.
+    """A file in an archive.
 
     Attributes:
         position: The offset of its bytes, in the decompressed stream if there is one, or the number of its row.
@@ -27,6 +31,13 @@ class Member(NamedTuple):
         encoding: What else its reader needs to decode them.
         target: For a row without bytes, the path or URL of its video.
         sample_digest: Like `sha256`, taken while a sequential archive is listed. See `Fingerprint`.
+        kind: None until `Archive` has classified it, unless the format declares it.
+        crc: The CRC-32 of its content, if the format has one.
+        link: For a link that is not resolved, the path of its target, from the top of the archive.
+        problem: What it is, if it cannot be read, such as "a sparse file".
+        replaces: The name of an earlier member, of which it is a new version.
+        alias: The name that legacy outputs have recorded, if that was another one.
+        is_optional: Whether only its path or a pattern selects it, like an earlier version or a further column.
     """
 
     name: str
@@ -37,6 +48,13 @@ class Member(NamedTuple):
     target: str | None = None
     sample_digest: str | None = None
     sha256: str | None = None
+    kind: FileKind | None = None
+    crc: int | None = None
+    link: str | None = None
+    problem: str = ""
+    replaces: str | None = None
+    alias: str | None = None
+    is_optional: bool = False
 
 
 class ArchiveReader(ABC):
@@ -44,14 +62,15 @@ class ArchiveReader(ABC):
 
     Attributes:
         is_sequential: Whether reaching a member means decompressing those before it.
-        has_only_videos: Whether each member is a video or an audio file, whatever its name.
+        has_rows: Whether the members are the rows of a table, whose names mean nothing to a scan, and may repeat.
     """
 
     is_sequential = False
-    has_only_videos = False
+    has_rows = False
 
-    def __init__(self, file: IO[bytes]) -> None:
+    def __init__(self, file: IO[bytes], *, is_remote: bool = False) -> None:
         self._file = file
+        self._is_remote = is_remote
 
     def may_have_videos(self) -> bool:
         """Return False if a header rules them out."""
@@ -64,6 +83,11 @@ class ArchiveReader(ABC):
     @abstractmethod
     def open(self, member: Member) -> IO[bytes]:
         """Open a member. The one that was just yielded, or a later one, takes no rewinding."""
+
+
+def make_symlink(name: str, target: str) -> Member:
+    link = posixpath.normpath(posixpath.join(posixpath.dirname(name), target))
+    return Member(name, 0, 0, link=link, problem=BROKEN_LINK)
 
 
 def check_limits(*, count: int = 0, size: int = 0) -> None:

@@ -16,9 +16,10 @@ import shutil
 import threading
 import uuid
 import weakref
+import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path, PurePosixPath
 from typing import IO, cast
 
@@ -30,7 +31,7 @@ from ...storage.member_paths import join_member_path
 from ...storage.temporary_download import create_temporary_folder
 from ..remote_files import BLOCK_BYTES, InterruptibleFile
 from .archive_file import ArchiveFile, open_local_range
-from .base import ArchiveReader, Member, translate_damage
+from .base import ArchiveReader, DamagedArchiveError, Member, translate_damage
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class MemberFile:
 
     def to_av_input(self) -> str | IO[bytes]:
         path = self.archive.location if self.copy is None else self.copy.path
-        if is_remote(path):
+        if self.copy is None and (is_remote(path) or self.archive.parts):
             return cast(IO[bytes], InterruptibleFile(self.open()))
         url = SubfileUrl(f"subfile,,start,{self.start},end,{self.start + self.member.size},,:file:{path}")
         url.file = self
@@ -98,12 +99,16 @@ class PackedVideo:
 
     Attributes:
         name: Its path in the archive.
+        is_sequential: See `Archive`.
+        has_key: Whether it is named after its WebDataset sample, like `KEY.video.mp4`.
     """
 
     archive: ArchiveFile
     name: str
     members: Sequence[Member]
     is_frames: bool = False
+    is_sequential: bool = False
+    has_key: bool = False
     _link: str | None = None
 
     @property
@@ -118,21 +123,31 @@ class PackedVideo:
         """
         if all(member.is_in_place for member in self.members):
             return [MemberFile(self.archive, member, member.position) for member in self.members]
-        stored = sorted(self.members, key=lambda member: member.position)
+        by_position = {member.position: member for member in self.members}  # links share theirs
+        stored = [by_position[position] for position in sorted(by_position)]
         if self._link is not None and Path(self._link).exists():
             copy = _Copy(self._link, is_owner=False)
         else:
-            copy = _get_unpacker(os.getpid()).unpack(self.archive, self.name, stored, reader)
+            copy = _get_unpacker(os.getpid()).unpack(self.archive, stored, reader)
         starts = {}
         end = 0
         for member in stored:
-            starts[member.name] = end
+            starts[member.position] = end
             end += member.size
-        return [MemberFile(self.archive, member, starts[member.name], copy) for member in self.members]
+        return [MemberFile(self.archive, member, starts[member.position], copy) for member in self.members]
+
+    def verify(self) -> None:
+        """Check the CRCs of members that are read in place; decompressing checks the others."""
+        for member in self.members:
+            has_crc = member.is_in_place and member.crc is not None
+            if has_crc and _compute_crc(self.archive, member.position, member.size) != member.crc:
+                raise DamagedArchiveError(f"damaged: {member.name} fails its CRC", hints=["copy the archive again"])
 
     def hand_over(self) -> None:
         """Keep a decompressed copy for another thread or process, until either calls `release`."""
         with log_and_ignore((OSError, MediaError), log, "Leaving %s to its worker", self.name):
+            if not self.is_sequential and self.archive.is_read_by_requests:  # workers download in parallel
+                return
             copy = self.list_files()[0].copy
             if copy is None:
                 return
@@ -149,28 +164,39 @@ class PackedVideo:
             _remove(self._link, os.getpid())
 
 
+@lru_cache(16)  # a table may have many time ranges of one video
+def _compute_crc(archive: ArchiveFile, start: int, size: int) -> int:
+    crc = 0
+    with archive.open_range(start, size) as file:
+        while block := file.read(BLOCK_BYTES):
+            raise_if_stopped()
+            crc = zlib.crc32(block, crc)
+    return crc
+
+
 class _Unpacker:
     """Decompresses videos to temporary files. It keeps its place in the latest archive, and the latest copies."""
 
     def __init__(self) -> None:
         self._folder = create_temporary_folder(self)
-        self._copies: dict[tuple[ArchiveFile, str], _Copy] = {}
+        self._copies: dict[tuple[ArchiveFile, tuple[int, ...]], _Copy] = {}  # by their positions
         self._readers: dict[ArchiveFile, ArchiveReader] = {}  # at most one
         self._lock = threading.Lock()
 
-    def unpack(self, archive: ArchiveFile, name: str, members: Sequence[Member], reader: ArchiveReader | None) -> _Copy:
+    def unpack(self, archive: ArchiveFile, members: Sequence[Member], reader: ArchiveReader | None) -> _Copy:
+        key = archive, tuple(member.position for member in members)
         with self._lock, translate_damage():
-            if (archive, name) in self._copies:
-                return self._copies[archive, name]
+            if key in self._copies:
+                return self._copies[key]
             if len(self._copies) == NUM_KEPT_COPIES:
                 del self._copies[next(iter(self._copies))]
             if reader is None:
-                reader = self._readers.pop(archive, None) or archive.reader_type(archive.open())
+                reader = self._readers.pop(archive, None) or archive.create_reader(archive.open())
                 copy = self._write(reader, members)
                 self._readers = {archive: reader} if reader.is_sequential else {}  # not after an error
             else:
                 copy = self._write(reader, members)
-            self._copies[archive, name] = copy
+            self._copies[key] = copy
             return copy
 
     def _write(self, reader: ArchiveReader, members: Sequence[Member]) -> _Copy:

@@ -40,10 +40,10 @@ def find_media_column(schema: Any, kinds: tuple[str, ...] = ("video", "audio")) 
 
 class ParquetReader(ArchiveReader):
     is_sequential = True
-    has_only_videos = True
+    has_rows = True
 
-    def __init__(self, file: IO[bytes]) -> None:
-        super().__init__(file)
+    def __init__(self, file: IO[bytes], *, is_remote: bool = False) -> None:
+        super().__init__(file, is_remote=is_remote)
         self._row = -1
         self._cell: dict[str, Any] = {}  # of that row
         self._group_end = 0
@@ -71,7 +71,7 @@ class ParquetReader(ArchiveReader):
             cell = self._read_cell(row)
             content, path = cell.get("bytes") or b"", cell.get("path") or ""
             name = PureWindowsPath(path.partition("?")[0]).name.strip(".") or f"{row:06d}"
-            yield Member(name, len(content), row, target=path if path and not content else None)
+            yield Member(name, len(content), row, target=path if path and not content else None, kind="video")
 
     def open(self, member: Member) -> IO[bytes]:
         return io.BytesIO(self._read_cell(member.position).get("bytes") or b"")

@@ -1,25 +1,29 @@
-"""tar archives: plain, or compressed with gzip, bzip2 or xz."""
+"""tar archives: plain, or compressed with gzip, bzip2, xz or Zstandard."""
 
 from __future__ import annotations
 
 import importlib
 import io
 import re
+import sys
 import tarfile
 from collections.abc import Iterator
 from typing import IO, Any
 
-from .base import ArchiveReader, FileSlice, Member, check_limits
+from ...errors import MediaError
+from ...storage.member_paths import ZSTANDARD_SIGNATURE, normalize_member_name
+from .base import SMALL_BUFFER_BYTES, ArchiveReader, FileSlice, Member, check_limits, make_symlink
 
 COMPRESSION_MODULES = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]1AY": "bz2", rb"\xfd7zXZ\0": "lzma"}
 MAX_HEADER_BYTES = 16 << 20  # of a long name or of attributes, which tarfile reads into memory
 MAX_PADDING_BYTES = 16 << 20  # usually 10 KiB
+MAX_DOWNLOADED_BYTES = 64 << 20  # FFmpeg would request parts of a member twice, but may need little of a large one
 HEADER_SIGNATURE = b"ustar"
 
 
 class TarReader(ArchiveReader):
-    def __init__(self, file: IO[bytes]) -> None:
-        super().__init__(file)
+    def __init__(self, file: IO[bytes], *, is_remote: bool = False) -> None:
+        super().__init__(file, is_remote=is_remote)
         self._size = file.seek(0, io.SEEK_END)
         file.seek(0)
         head = file.read(8)
@@ -28,23 +32,42 @@ class TarReader(ArchiveReader):
             if re.match(signature, head):
                 self._file = importlib.import_module(module).open(file)  # Python may be built without one of them
                 self.is_sequential = True
+        if re.match(ZSTANDARD_SIGNATURE, head):
+            self._file = _open_zstandard(file)
+            self.is_sequential = True
 
     def iter_members(self) -> Iterator[Member]:
         archive: Any = tarfile.TarFile(fileobj=self._file, tarinfo=_StrictHeader, encoding="utf-8")
         for count, header in enumerate(iter(archive.next, None), 1):
             archive.members.clear()  # tarfile would keep every header
             check_limits(count=count, size=header.size)
-            if not header.isreg() or header.issparse():
-                continue
-            if not self.is_sequential and header.offset_data + header.size > self._size:
-                raise EOFError(f"it ends within {header.name}")
-            yield Member(header.name, header.size, header.offset_data, is_in_place=not self.is_sequential)
+            if header.issym():
+                yield make_symlink(header.name, header.linkname)
+            elif header.islnk():
+                yield Member(header.name, 0, 0, link=normalize_member_name(header.linkname))
+            elif header.issparse():
+                yield Member(header.name, 0, 0, problem="a sparse file")
+            elif header.isreg():
+                if not self.is_sequential and header.offset_data + header.size > self._size:
+                    raise EOFError(f"it ends within {header.name}")
+                is_downloaded = self._is_remote and header.size <= MAX_DOWNLOADED_BYTES
+                is_in_place = not self.is_sequential and not is_downloaded
+                yield Member(header.name, header.size, header.offset_data, is_in_place)
         padding = self._file.read(MAX_PADDING_BYTES)  # this also verifies the checksum of a compressed stream
         if HEADER_SIGNATURE in padding or len(padding) == MAX_PADDING_BYTES:
             raise tarfile.ReadError("it continues after its end marker, like an unfinished download or joined archives")
 
     def open(self, member: Member) -> IO[bytes]:
-        return io.BufferedReader(FileSlice(self._file, member.position, member.size))
+        return io.BufferedReader(FileSlice(self._file, member.position, member.size), SMALL_BUFFER_BYTES)
+
+
+def _open_zstandard(file: IO[bytes]) -> IO[bytes]:
+    try:
+        zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+    except ImportError:
+        raise MediaError("this Python cannot read Zstandard", hints=["unpack the archive with `tar -xf`"]) from None
+    window = zstd.DecompressionParameter.window_log_max
+    return zstd.open(file, options={window: max(window.bounds())})  # for archives of `zstd --long`
 
 
 class _StrictHeader(tarfile.TarInfo):

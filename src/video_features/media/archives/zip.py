@@ -10,7 +10,8 @@ import zlib
 from collections.abc import Iterator
 from typing import IO, cast
 
-from .base import ArchiveReader, DamagedArchiveError, Member, check_limits
+from ...storage.member_paths import normalize_member_name
+from .base import SMALL_BUFFER_BYTES, ArchiveReader, DamagedArchiveError, Member, check_limits, make_symlink
 
 # The signature, flags, method, CRC, compressed size and size, and the lengths of the name and the extra field.
 LOCAL_HEADER = struct.Struct("<4s2xHH4xIIIHH")
@@ -20,11 +21,19 @@ ZIP64_SIZES = struct.Struct("<4xQQ")
 SIZE_IS_IN_ZIP64 = 0xFFFFFFFF
 IS_ENCRYPTED, HAS_SIZES_AFTER_DATA, IS_UTF8 = 0x1, 0x8, 0x800
 MAX_DESCRIPTOR_BYTES = 24  # of the sizes after the data
+END_RECORD = struct.Struct("<4sH16x")  # without a comment, the last bytes: a signature and the number of this volume
+VOLUME_IS_IN_ZIP64 = 0xFFFF
+MAX_LINK_BYTES = 4096
+METHOD_NAMES = {9: "Deflate64", 93: "Zstandard", 95: "xz", 98: "PPMd"}
 
 
 class ZipReader(ArchiveReader):
     def iter_members(self) -> Iterator[Member]:
         size = self._file.seek(0, io.SEEK_END)
+        if size >= END_RECORD.size:
+            signature, volume = END_RECORD.unpack(self._read(size - END_RECORD.size, END_RECORD.size))
+            if signature == b"PK\x05\x06" and 0 < volume < VOLUME_IS_IN_ZIP64:
+                raise DamagedArchiveError("split into volumes (.z01 and so on), so it has to be unpacked with `7z x`")
         if size >= ZIP64_END.size:  # before zipfile loads the entire directory
             signature, num_members = ZIP64_END.unpack(self._read(size - ZIP64_END.size, ZIP64_END.size))
             if signature == b"PK\x06\x06":
@@ -38,23 +47,43 @@ class ZipReader(ArchiveReader):
             check_limits(count=number, size=entry.file_size)
             if entry.flag_bits & IS_ENCRYPTED:
                 raise DamagedArchiveError("encrypted, so it has to be unpacked with its password")
-            if entry.is_dir() or stat.S_ISLNK(entry.external_attr >> 16):
-                continue
-            signature, *_, name_size, extra_size = LOCAL_HEADER.unpack(
-                self._read(entry.header_offset, LOCAL_HEADER.size)
-            )
-            if signature != LOCAL_SIGNATURE:
-                raise zipfile.BadZipFile(f"{entry.filename} has no header")
-            position = entry.header_offset + LOCAL_HEADER.size + name_size + extra_size
-            encoding = entry.compress_type, entry.compress_size, entry.CRC
-            yield Member(entry.filename, entry.file_size, position, entry.compress_type == zipfile.ZIP_STORED, encoding)
+            if not entry.is_dir():
+                yield self._to_member(entry)
+
+    def _to_member(self, entry: zipfile.ZipInfo) -> Member:
+        """A remote member is downloaded once, for its CRC and for the decoder. Only then is its header requested."""
+        name = _decode_name(entry)
+        member = Member(
+            name,
+            entry.file_size,
+            entry.header_offset if self._is_remote else self._find_data(name, entry.header_offset),
+            is_in_place=entry.compress_type == zipfile.ZIP_STORED and not self._is_remote,
+            encoding=(entry.compress_type, entry.compress_size),
+            crc=entry.CRC,
+            alias=None if name == entry.filename else normalize_member_name(entry.filename),
+        )
+        if stat.S_ISLNK(entry.external_attr >> 16):
+            return make_symlink(name, self.open(member).read(MAX_LINK_BYTES).decode("utf-8", "surrogateescape"))
+        return member
+
+    def _find_data(self, name: str, header_offset: int) -> int:
+        signature, *_, name_size, extra_size = LOCAL_HEADER.unpack(self._read(header_offset, LOCAL_HEADER.size))
+        if signature != LOCAL_SIGNATURE:
+            raise zipfile.BadZipFile(f"{name} has no header")
+        return header_offset + LOCAL_HEADER.size + name_size + extra_size
 
     def open(self, member: Member) -> IO[bytes]:
+        assert member.crc is not None
         entry = zipfile.ZipInfo(member.name)
-        entry.file_size = member.size
-        entry.compress_type, entry.compress_size, entry.CRC = member.encoding
-        self._file.seek(member.position)
-        return cast(IO[bytes], zipfile.ZipExtFile(self._file, "r", entry))
+        entry.file_size, entry.CRC = member.size, member.crc
+        entry.compress_type, entry.compress_size = member.encoding
+        self._file.seek(self._find_data(member.name, member.position) if self._is_remote else member.position)
+        try:
+            return cast(IO[bytes], zipfile.ZipExtFile(self._file, "r", entry))
+        except NotImplementedError:
+            method = METHOD_NAMES.get(entry.compress_type, f"method {entry.compress_type}")
+            cause = f"compressed with {method}, which Python cannot read"
+            raise DamagedArchiveError(cause, hints=["unpack the archive with `7z x`"]) from None
 
     def _read(self, offset: int, size: int) -> bytes:
         self._file.seek(offset)
@@ -89,7 +118,7 @@ class ZipReader(ArchiveReader):
         inflater = zlib.decompressobj(-zlib.MAX_WBITS)
         crc = stored_size = size = 0
         while not inflater.eof:
-            block = self._file.read(io.DEFAULT_BUFFER_SIZE)
+            block = self._file.read(SMALL_BUFFER_BYTES)
             if not block:
                 raise EOFError("it ends within a member")
             content = inflater.decompress(block)
@@ -98,3 +127,13 @@ class ZipReader(ArchiveReader):
             size += len(content)
             check_limits(size=size)
         return crc, stored_size, size
+
+
+def _decode_name(entry: zipfile.ZipInfo) -> str:
+    """Many programs write UTF-8 without the flag for it. Names in other encodings are rarely valid UTF-8."""
+    if entry.flag_bits & IS_UTF8:
+        return entry.filename
+    try:
+        return entry.filename.encode("cp437").decode("utf-8")
+    except UnicodeError:
+        return entry.filename

@@ -16,7 +16,7 @@ from ...media.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
-from ...storage.member_paths import get_holding_file, has_archive_suffix
+from ...storage.member_paths import get_holding_file, is_archive
 from ...storage.spellings import fold_name
 from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
@@ -100,7 +100,7 @@ class RunGroup:
     def _follow_archives(self, videos: Iterable[Video], run: RunMetadata) -> Iterator[Video]:
         """A run lists an archive itself if it is damaged, or has not been read yet. Add the members that are logged."""
         for video in videos:
-            if not has_archive_suffix(video.shown):
+            if not is_archive(video.shown):
                 yield video
                 continue
             yield from self._logged_members.get(video.path, ())

@@ -3,27 +3,32 @@
     clip/ViT-B_32/a_clip.json         run1/a.mp4, which came first
     clip/ViT-B_32/run2/a_clip.json    run2/a.mp4, its namesake
 
-Only a warning depends on the answer, so it may be incomplete where a complete one would slow down every load.
+The answer may be incomplete where a complete one would slow down every load.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-from pathlib import Path
+from collections import Counter
+from pathlib import Path, PureWindowsPath
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
+from ...storage.locations import Location
 from ..formats import SIDECAR_SUFFIX
 from .base import SavedOutput
+from .discovery import list_outputs
 from .sidecar_outputs import SidecarOutput, read_sidecar
 
 log = logging.getLogger(__name__)
 
 LEAF_FOLDER_LINKS = 2  # its name and `.`; file systems that do not count subfolders report 1
 LARGE_FOLDER_FILES = 1000  # a folder with more is searched once per process
+MAX_RELISTED_VIDEOS = 50
 
 _large_folders: dict[Path, dict[str, str]] = {}
+_key_counts: dict[Location, Counter[str]] = {}
 
 
 def find_namesake(output: SavedOutput) -> SavedOutput | None:
@@ -55,3 +60,18 @@ def _find_nested_sidecars(folder: Path) -> dict[str, str]:
     if num_files > LARGE_FOLDER_FILES:
         _large_folders[folder] = subfolders
     return subfolders
+
+
+def has_shared_key(root: Location, path: str) -> bool:
+    """Return whether a member's WebDataset key is also that of another video. A large folder is listed only once."""
+    root = root.absolute() if isinstance(root, Path) else root
+    counts = _key_counts.get(root)
+    if counts is None:
+        counts = Counter(map(_get_key, {output.entry.path for output in list_outputs(root)}))
+        if counts.total() > MAX_RELISTED_VIDEOS:
+            _key_counts[root] = counts
+    return counts[_get_key(path)] > 1
+
+
+def _get_key(path: str) -> str:
+    return PureWindowsPath(path).name.partition(".")[0]  # with either separator

@@ -18,6 +18,7 @@ from typing import TypeVar
 from ...media.identity import get_stem
 from ...storage.file_versions import is_unchanged_at
 from ...storage.locations import display_location, is_absolute_anywhere
+from ...storage.member_paths import get_sample_path
 from ...storage.spellings import fold_name
 from ..legacy_fingerprints import LegacyFingerprints
 from ..provenance import SourceMetadata
@@ -116,7 +117,10 @@ def _group_positions(keys: Iterable[Key]) -> dict[Key, list[int]]:
 
 def _list_stems(entry: CatalogEntry) -> set[str]:
     """Return the last part of the output name, and the stems of the video's current and former paths."""
-    stems = {_get_last_part(entry.name), get_stem(_get_last_part(entry.path or entry.name))}
+    stem = get_stem(_get_last_part(entry.path or entry.name))
+    stems = {_get_last_part(entry.name), stem}
+    if "." in stem and get_sample_path(entry.path) is not None:
+        stems.add(stem.partition(".")[0])  # its WebDataset key
     for path in entry.former_paths or ():
         stems.add(get_stem(_get_last_part(path)))
     return stems

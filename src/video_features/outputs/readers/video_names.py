@@ -7,10 +7,12 @@ The first of these that matches decides. For a video at `/data/day1/a.mp4` with 
     a former path                /old/day1/a.mp4
     the end of its path          day1/a.mp4, a.mp4, day1/a; then the end of a former path
     another suffix               a.mkv
+    a WebDataset key             a, for 0.tar/a.video.mp4
     a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
 
 A path at which there is a different file never matches by its name. Nor does `D:\\day2\\a.mp4` if `day2` is a folder of
-other videos, if there is a file `/data/day2/a.mp4`, or if the same table has `D:\\day1\\a.mp4`.
+other videos, if there is a file `/data/day2/a.mp4`, or if the same table has `D:\\day1\\a.mp4`. `train/a.mp4` never
+means `val/a.mp4`. A member of an archive also has the paths that unpacking would give it.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from __future__ import annotations
 import math
 import os
 import posixpath
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -41,8 +44,11 @@ from ...storage.locations import (
     local_address,
     to_local_path,
 )
+from ...storage.member_paths import get_sample_path, list_unpacked_paths
 from ..provenance import SourceMetadata
 from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
+
+SPLIT_NAME = re.compile(r"(?<![a-z])(train|val|test|dev)(?:ing|id|idation)?(?![a-z])")
 
 VideosByName = dict[str, list[SavedVideo]]
 
@@ -77,6 +83,7 @@ class VideoNames:
     def __init__(self, videos: Sequence[SavedVideo]) -> None:
         self._videos = videos
         self._endings: dict[tuple[int, bool], VideosByName] = {}
+        self._key_endings: dict[int, VideosByName] = {}
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Match the names of one table, which may rule each other out."""
@@ -121,16 +128,34 @@ class VideoNames:
             if match.is_foreign and file is None:
                 if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
                     break
-                videos = [video for video in videos if not _has_better_file(video, name)]
+                videos = [
+                    video
+                    for video in videos
+                    if not _has_better_file(video, name) and not self._is_in_sibling(video, name)
+                ]
             if videos and match.is_exact and file is None:
+                videos = self._find_owner_of_key(name, videos[0]) or videos
                 return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
             if videos:
-                return Match(videos, is_foreign=match.is_foreign)
+                return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
         return Match([])
+
+    def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
+        """`KEY` means `KEY.mp4`, even if legacy outputs have given that name to `KEY.left.mp4`."""
+        if not is_sample_key(name, video.path):
+            return []
+        sample = get_sample_path(video.path)
+        views = self._match_key(_split_name(name)[-1:])
+        return [view for view in views if get_sample_path(view.path) == sample and not is_sample_key(name, view.path)]
+
+    def _match_key(self, parts: list[str]) -> list[SavedVideo]:
+        return self._get_key_endings(len(parts)).get("/".join(parts), [])
 
     def _find_namesake(self, name: str, videos: list[SavedVideo]) -> SavedVideo | None:
         parts = _split_name(name)
         fitting = self._get_endings(len(parts), is_former=False).get("/".join(parts), [])
+        if is_sample_key(name, videos[0].path):
+            fitting = fitting + self._match_key(parts)
         if len(fitting) < 2 or videos[0] not in fitting:  # an ID that the user chose is not a file name
             return None
         paths = {video.path for video in videos}
@@ -156,7 +181,8 @@ class VideoNames:
         named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
         yield Match([video for video in named if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True)
         yield from self._match_ending(parts)
-        yield Match(named)
+        yield Match(named, namesake=self._find_namesake(posixpath.splitext(name)[0], named) if named else None)
+        yield Match(self._match_key(parts))
         stem = posixpath.splitext(unquote(parts[-1]) if is_http_url(name) else parts[-1])[0]
         yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])  # no path is known
         if is_file or not self._is_known_folder(parts):
@@ -173,9 +199,29 @@ class VideoNames:
             return False
         return not any(match.videos for match in self._match_ending(parts[-2:]))
 
+    def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
+        """Return whether a name leads to another split than a video's, or to a folder of videos beside its own."""
+        parts = _split_name(name)
+        for own in map(_split_name, list_unpacked_paths(video.path)):
+            index = _find_differing_folder(parts, own)
+            if index is None:
+                continue
+            splits = [SPLIT_NAME.findall(folder.lower()) for folder in (parts[index], own[index])]
+            if (all(splits) and set(splits[0]).isdisjoint(splits[1])) or (*own[:index], parts[index]) in self._folders:
+                return True
+        return False
+
+    @cached_property
+    def _parents(self) -> set[tuple[str, ...]]:
+        return {tuple(_split_name(path)[:-1]) for video in self._videos for path in list_unpacked_paths(video.path)}
+
+    @cached_property
+    def _folders(self) -> set[tuple[str, ...]]:
+        return {parent[: depth + 1] for parent in self._parents for depth in range(len(parent))}
+
     @cached_property
     def _folder_names(self) -> set[str]:
-        return {folder for video in self._videos for folder in split_path(_normalize(video.path))[-2:-1]}
+        return {parent[-1] for parent in self._parents if parent}
 
     @cached_property
     def _by_path(self) -> VideosByName:
@@ -208,10 +254,33 @@ class VideoNames:
             endings = []
             for video in self._videos:
                 for path in video.former_paths if is_former else [video.path]:
-                    ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
-                    endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
+                    for ending in _list_endings(path, length):
+                        endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
             self._endings[length, is_former] = _group_by_name(endings)
         return self._endings[length, is_former]
+
+    def _get_key_endings(self, length: int) -> VideosByName:
+        if length not in self._key_endings:
+            endings = []
+            for video in self._videos:
+                sample = get_sample_path(video.path)
+                if sample is not None:
+                    endings += [(ending, video) for ending in _list_endings(sample, length)]
+            self._key_endings[length] = _group_by_name(endings)
+        return self._key_endings[length]
+
+
+def _list_endings(path: str, length: int) -> list[str]:
+    paths = [path] if length == 1 else list_unpacked_paths(path)
+    return ["/".join(one.replace("\\", "/").rsplit("/", length)[-length:]) for one in paths]
+
+
+def is_sample_key(name: str, path: str) -> bool:
+    """Return whether a name is only the WebDataset key of a video, like `a` for `0.tar/a.left.mp4`."""
+    if get_sample_path(path) is None:
+        return False
+    key, dot, _ = posixpath.splitext(_split_name(path)[-1])[0].partition(".")
+    return bool(dot) and _split_name(name)[-1:] == [key]
 
 
 def describe_file(path: str, *other_names: str) -> SavedVideo:

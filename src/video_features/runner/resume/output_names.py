@@ -20,7 +20,8 @@ from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_quali
 from ...outputs.readers.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
-from ...storage.locations import Location, canonical_location, is_http_url, relative_parent, split_location
+from ...storage.locations import Location, canonical_location, get_address, is_http_url, relative_parent, split_location
+from ...storage.member_paths import get_holding_file, join_member_path
 from .known_videos import KnownVideos
 
 log = logging.getLogger(__name__)
@@ -63,7 +64,9 @@ class OutputNames:
         candidates = self._list_candidate_names(task)
         if not candidates:
             return task
-        names = self._known.list_unchanged_names(task) or self._list_names_at_path(task)
+        names = (
+            self._known.list_unchanged_names(task) or self._list_names_at_path(task) or self._list_names_of_alias(task)
+        )
         if names:
             name = next((name for name in candidates if name in names), names[0])
         else:
@@ -125,6 +128,16 @@ class OutputNames:
             current.sort(key=lambda source: source.is_gone)
         return [output.name for output in current[0].outputs] if current else []
 
+    def _list_names_of_alias(self, task: Task) -> list[str]:
+        """Return the names of a member's legacy outputs, which have recorded its name in another encoding."""
+        assert task.identity is not None
+        alias = None if task.packed is None else task.packed.members[0].alias
+        if alias is None:
+            return []
+        name = posixpath.dirname(alias) if task.packed is not None and task.packed.is_frames else alias
+        address = get_address(join_member_path(get_holding_file(task.identity.address), name))
+        return self._list_names_at_path(replace(task, identity=replace(task.identity, address=address)))
+
     def _find_legacy_link_name(self, task: Task, candidates: Sequence[str]) -> str | None:
         """Return the name of a link's legacy outputs, which have the path of its target."""
         assert task.identity is not None
@@ -140,24 +153,29 @@ class OutputNames:
         """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path, or [] if there is no choice."""
         assert task.identity is not None
         if task.packed is not None and self._run.input_root is None:
-            return [task.name, *list_member_names(task.video, task.identity)[1:]]
+            names = [task.name, *list_member_names(task.video, task.identity)[1:]]
+            parent = self._find_parent(get_holding_file(task.video.path)) if self._run.recursive else None
+            return names if parent is None else [(parent / name).as_posix() for name in names]
         if is_series_path(task.video.path) and task.identity.is_stills and self._run.input_root is None:
             return self._list_series_names(task, Path(task.identity.address))
         if not self._run.recursive and not self._is_list:
             return []
-        for folder in self._folders:
-            parent = relative_parent(folder, task.video.path)
-            if parent is None:
-                continue
-            name = task.name
-            if self._run.input_root is None:
-                prefix = split_location(folder)[1].lstrip(".") if len(self._folders) > 1 else ""
-                name = PurePosixPath(prefix, parent, name).as_posix()
+        parent = self._find_parent(task.video.path)
+        if parent is not None:
+            name = (parent / task.name).as_posix() if self._run.input_root is None else task.name
             with_suffix = name + posixpath.splitext(task.video.shown)[1]
             return [name, with_suffix, f"{with_suffix}-{short_hash(task.identity.address, DIGEST_DIGITS)}"]
         if self._is_list and not is_http_url(task.identity.address):  # the address of such a URL lacks its query
             return list_qualified_names(task.name, task.identity.address)
         return []
+
+    def _find_parent(self, path: str) -> PurePosixPath | None:
+        """Return the folders that the output names of a file start with, or None if it is in no input folder."""
+        for folder in self._folders:
+            parent = relative_parent(folder, path)
+            if parent is not None:
+                return PurePosixPath(split_location(folder)[1].lstrip(".") if len(self._folders) > 1 else "", parent)
+        return None
 
     def _list_series_names(self, task: Task, path: Path) -> list[str]:
         """Return `walk`, as for the whole folder, then `walk_flow_x`, and a name that depends on the entire path."""

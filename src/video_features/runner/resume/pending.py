@@ -10,7 +10,7 @@ from pathlib import Path
 from ...errors import strip_location
 from ...inputs.archive_scan import find_sequential_archive, is_whole_archive
 from ...inputs.videos import Task, iter_tasks
-from ...media import Identity
+from ...media import Identity, identify
 from ...media.video_spec import Video
 from ...outputs.base import Sink
 from ...outputs.provenance import Provenance
@@ -20,7 +20,8 @@ from ...outputs.sink_factory import create_sink
 from ...results import NOT_APPLICABLE
 from ...settings import RunSettings
 from ...storage.leases import LeaseHolder
-from ...storage.locations import is_remote
+from ...storage.locations import is_redacted, is_remote
+from ...storage.member_paths import split_member_path
 from .known_videos import KnownVideos
 from .output_names import OutputNames
 
@@ -70,6 +71,10 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
         if not expected.outputs and is_whole_archive(video) and find_sequential_archive(video.path) is not None:
             name = Path(video.shown).name  # it stands for the videos that no run has reached, and is not read here
             yield Task(video, 0, name, Identity(name, video.shown, video.shown))
+            continue
+        if expected.outputs and is_redacted(video.path) and split_member_path(video.path) is not None:
+            # Without its query, the archive cannot be opened to name the member.
+            yield Task(video, 0, expected.outputs[0].name, identify(video.path))
             continue
         if saved_video is None or not expected.outputs or not saved_video.sources[0].metadata.is_local:
             by_run[id(expected.run)].append(expected)

@@ -11,9 +11,10 @@ from contextlib import suppress
 from functools import cache, cached_property
 from pathlib import Path
 
-from ...errors import escape_unprintable, pluralize
-from ...inputs.archive_scan import ScannedArchive, expand_archive
+from ...errors import MediaError, escape_unprintable, pluralize
 from ...inputs.folder_walk import FolderWalk, Glob, get_scan_coverage
+from ...inputs.tree_scan import is_plain_table, may_hold_videos
+from ...media.archives.archive import open_archive
 from ...media.image_folders import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
@@ -27,7 +28,12 @@ from ...outputs.readers.saved_videos import (
 )
 from ...settings import RunSettings
 from ...storage.locations import Location, is_system_file
-from ...storage.member_paths import get_holding_file, has_archive_suffix, split_member_path
+from ...storage.member_paths import (
+    get_holding_file,
+    is_archive,
+    split_member_path,
+    without_later_parts,
+)
 from ...storage.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
@@ -103,16 +109,16 @@ class PruneScope:
     def _files_by_size(self) -> dict[int | None, list[str]] | None:
         """All that is in the folders now, whatever the pattern: a video may have been renamed since the run began."""
         by_size = defaultdict[int | None, list[str]](list)
-        has_members = any(split_member_path(video.path) for video in self._videos)
         try:
             for root in self._roots:
                 # One walk misses a file that moves into a folder that it has passed.
                 first, second = (_measure_files(root, self._run.output_path) for _ in range(2))
                 for path, size in first.items() | second.items():
                     by_size[size].append(str(path))
-                    if has_members and has_archive_suffix(path.name):
-                        for member, member_size in _measure_members(path).items():
-                            by_size[member_size].append(member)
+                for path in without_later_parts(list(first | second)):
+                    if may_hold_videos(path) and not path.is_dir():
+                        for member, size in _measure_members(path).items():
+                            by_size[size].append(member)
         except OSError as error:
             text = "nothing is pruned, because %s cannot be read (%s); prune again once it can"
             log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
@@ -203,15 +209,27 @@ def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
     return sizes
 
 
-def _measure_members(archive: Path) -> dict[str, int | None]:
-    """Return the size of each video in an archive. Raises OSError if some may be hidden."""
-    sizes = {}
-    for video in expand_archive(ScannedArchive(archive), warns=False):
-        fingerprint = get_fingerprint(video.path)
-        if fingerprint is not None:
-            sizes[video.path] = fingerprint.size_bytes
-        elif video.path == str(archive):
-            raise OSError(errno.EIO, "a damaged or unreadable archive", str(archive))
+def _measure_members(path: Path) -> dict[str, int]:
+    """Return the size of each file and folder of frames in an archive. Raises OSError if some may be hidden."""
+    location = str(path)
+    if is_plain_table(location):
+        return {}
+    if not is_archive(location):
+        raise OSError(errno.ENOTSUP, "an unsupported archive: unpack it, or move it away", location)
+    try:
+        archive = open_archive(location)
+        members = archive.list_members()
+    except MediaError as error:
+        raise OSError(errno.EIO, str(error), location) from None
+    if archive.damage:
+        raise OSError(errno.EIO, f"the archive is {archive.damage}", location)
+    sizes = defaultdict[str, int](int)
+    for member in members:
+        if member.kind == "archive" or (member.problem and member.link is None):
+            raise OSError(errno.ENOTSUP, "unpack the archive that holds it, or move it away", str(path / member.name))
+        sizes[str(path / member.name)] = member.size
+        if member.kind == "image" and not member.is_optional and not is_system_file(member.name):
+            sizes[str((path / member.name).parent)] += member.size
     return sizes
 
 

@@ -1,0 +1,98 @@
+"""What a file is to a scan, whether it lies in a folder or in an archive. Few names need a look at the content."""
+
+from __future__ import annotations
+
+import logging
+import posixpath
+import re
+from collections.abc import Callable
+from typing import IO, Literal
+
+from .._utils.logs import log_and_ignore
+from ..storage.member_paths import PART_NAME, find_archive_format, has_archive_suffix
+from .checks.placeholders import describe_pointer
+from .image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, PLAYLIST_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
+
+log = logging.getLogger(__name__)
+
+# "text" has the suffix of a video. An "archive" may be in a format that has to be unpacked first.
+FileKind = Literal["video", "audio", "image", "archive", "text", "other"]
+
+ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
+SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")  # also of TypeScript and Qt's translations, go.mod and Squirrel
+MODULE_SUFFIX = ".mod"  # of camcorders, but also of music and of compiled Fortran
+COMPRESSION_SUFFIXES = (".bz2", ".gz", ".lz", ".lz4", ".xz", ".zst")
+# Subtitles, labels and notes, which are skipped without a warning.
+IGNORED_SUFFIXES = (
+    *(".ass", ".bup", ".csv", ".edl", ".ifo", ".log", ".md", ".moi", ".nfo", ".otio", ".pdf", ".py", ".sh", ".srt"),
+    *(".thm", ".tsv", ".txt", ".vtt", ".xlsx", ".xml", ".xmp", ".yaml", ".yml"),
+)
+DATA_SUFFIXES = (".cls", ".json", ".jsonl", ".npy", ".npz", ".pkl", ".pt")
+KINDS_BY_SUFFIX: dict[str, FileKind] = {
+    **dict.fromkeys(VIDEO_SUFFIXES, "video"),
+    **dict.fromkeys(AUDIO_SUFFIXES, "audio"),
+    **dict.fromkeys(IMAGE_SUFFIXES, "image"),
+    **dict.fromkeys((".7z", ".rar", ".z01", ".zipx"), "archive"),
+    **dict.fromkeys((*IGNORED_SUFFIXES, *DATA_SUFFIXES, *PLAYLIST_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES), "other"),
+    ".gif": "video",
+}
+
+SIGNATURE_BYTES = 1024  # enough for four packets of a transport stream
+VIDEO_SIGNATURE = re.compile(
+    b"|".join(
+        [
+            rb"....(ftyp(?!heic|heix|mif1|avif|crx |M4[ABP] )|moov|mdat|wide)",  # MP4 and MOV, but no photo or audio
+            rb"\x1a\x45\xdf\xa3",  # Matroska and WebM
+            rb"RIFF....AVI ",
+            rb"FLV\x01",
+            rb"\x00\x00\x01[\xba\xb3]",  # MPEG program and elementary streams
+            rb".{0,187}\x47(.{187}\x47){3}|....\x47(.{191}\x47){3}",  # MPEG transport streams, and M2TS
+            rb"\x30\x26\xb2\x75\x8e\x66\xcf\x11",  # ASF
+            rb"\x06\x0e\x2b\x34\x02\x05\x01\x01",  # MXF
+        ]
+    ),
+    re.DOTALL,
+)
+TEXT = re.compile(rb"(\xff\xfe|\xfe\xff)([\t-\r -~]\0|\0[\t-\r -~]){4}.*|[^\0-\x08\x0e-\x1a]+", re.DOTALL)
+
+
+def classify_file(name: str, open_file: Callable[[], IO[bytes]] | None = None) -> FileKind:
+    """Decide by the suffix or, if that is unknown or has other uses, by the content, if there is a way to open it."""
+    stem, suffix = posixpath.splitext(name.lower())
+    kind = KINDS_BY_SUFFIX.get(suffix)
+    if kind is None and has_archive_suffix(name):
+        return "archive"
+    if suffix in COMPRESSION_SUFFIXES:  # `a.mp4.gz`, but not `labels.json.gz`
+        return "archive" if classify_file(stem) in ("video", "archive") else "other"
+    if open_file is not None and (kind is None or suffix in ANIMATION_SUFFIXES or suffix in SHARED_SUFFIXES):
+        with log_and_ignore(OSError, log, "Judging %s by its name", name), open_file() as file:
+            return _classify_content(name, suffix, file)
+    return kind or "other"
+
+
+def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
+    if suffix in ANIMATION_SUFFIXES:
+        if _is_animated(file):
+            return "video"
+        return "image" if suffix in IMAGE_SUFFIXES else "other"
+    head = file.read(SIGNATURE_BYTES)
+    if suffix in SHARED_SUFFIXES:
+        is_text = TEXT.fullmatch(head) is not None or (not head and name.endswith(".ts"))
+        if is_text and not describe_pointer(head):  # a pointer file stands for a video, which is reported as missing
+            return "text"
+        if suffix != MODULE_SUFFIX:
+            return "video"
+    if VIDEO_SIGNATURE.match(head):
+        return "video"
+    # With a suffix of its own, a ZIP file is a document or a checkpoint.
+    may_be_archive = not suffix or PART_NAME.search(name) is not None
+    return "archive" if may_be_archive and find_archive_format(head) else "other"
+
+
+def _is_animated(file: IO[bytes]) -> bool:
+    import PIL.Image
+
+    # Pillow raises errors of any type; a damaged file is reported when it is read.
+    with log_and_ignore(Exception, log, "Taking a file as one image"), PIL.Image.open(file) as image:
+        return bool(getattr(image, "is_animated", False))
+    return False
