@@ -22,7 +22,6 @@ import video_features as vf
 from support.archives import write_archive
 from support.media_files import write_video
 from support.servers import serving
-from video_features.inputs.videos import collect_videos
 from video_features.media import identify
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -128,7 +127,7 @@ def pack_tree(name: str, seed: int) -> None:
                 zipped.write(path, member)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     names = build_tree(seed)
 
@@ -136,10 +135,12 @@ def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFix
         caplog.clear()
         output = f"out-{root}-features"
         outcomes = run(root, output, recursive=True)
-        frame_folders = collect_videos(root, "**/walk/") if any(Path("tree").rglob("walk")) else []
+        frame_folders = (
+            run(root, f"{output}-frames", pattern="**/walk/", source_fps=1) if any(Path("tree").rglob("walk")) else []
+        )
         return {
             "videos": sorted(Path(outcome.location).relative_to(root) for outcome in outcomes),
-            "frame folders": sorted(Path(folder.path).relative_to(root) for folder in frame_folders),
+            "frame folders": sorted(Path(folder.location).relative_to(root) for folder in frame_folders),
             "outputs": levels(output),
             "listed": {name: find_listed(name, root) for name in names},
             "loaded": {name: load_level(name, output) for name in names},

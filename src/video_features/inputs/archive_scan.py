@@ -25,7 +25,7 @@ from ..media.image_folders import PREVIEW_SUFFIXES
 from ..media.source_paths import source_exists
 from ..media.video_spec import Video
 from ..messages import Hint, Message, either, to_message
-from ..storage.locations import URL_PREFIX, display_location, is_absolute_anywhere
+from ..storage.locations import URL_PREFIX, display_location, is_absolute_anywhere, is_system_file
 from ..storage.member_paths import (
     MemberPath,
     has_archive_suffix,
@@ -256,7 +256,11 @@ class _MemberScan:
     def _is_skipped(self, path: PurePosixPath) -> bool:
         if self._archive.has_rows:
             return False
-        return self._is_skipped_folder(path.parent) or self._skipped.add_if_skipped(path, is_folder=False)
+        if self._is_skipped_folder(path.parent):
+            return True
+        if not self._matches(path):  # not worth a warning
+            return is_system_file(path.name)
+        return self._skipped.add_if_skipped(path, is_folder=False)
 
     def _asks_for_column(self, path: PurePosixPath) -> bool:
         is_named = bool(self._prefix) or (self._selector is not None and path.parts[0] in self._selector.parts)

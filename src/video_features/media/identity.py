@@ -110,7 +110,7 @@ class Identity:
             status.st_size == part.size for part in archive.parts
         )
         size = self.packed.size_bytes if has_kept_size else 0  # or it is unknown
-        return FileVersion(size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
+        return FileVersion(size, self.packed.get_modified_ns(status.st_mtime_ns), status.st_ino, status.st_ctime_ns)
 
     def with_version(self, version: FileVersion) -> Identity:
         return replace(self, **version._asdict())
@@ -286,9 +286,8 @@ def _identify_member(location: str, member: MemberPath, get_address: Callable[[s
         name = path.parent.name if is_series_path(member.name) else path.name
     is_stills = packed.is_frames or _is_frame_stack(path.name, lambda: packed.list_files()[0].open())
     file = packed.archive
-    return Identity(
-        name, displayed, address, packed.size_bytes, file.modified_ns, is_stills, inode, file.changed_ns, packed
-    )
+    modified_ns = None if file.modified_ns is None else packed.get_modified_ns(file.modified_ns)
+    return Identity(name, displayed, address, packed.size_bytes, modified_ns, is_stills, inode, file.changed_ns, packed)
 
 
 def _identify_remote(url: str) -> Identity:

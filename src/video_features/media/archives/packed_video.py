@@ -36,6 +36,7 @@ from .base import ArchiveReader, DamagedArchiveError, Member, translate_damage
 log = logging.getLogger(__name__)
 
 NUM_KEPT_COPIES = 2
+APPENDED_DELAY_NS = 1_001  # more than the tolerance of `is_unchanged`, and unlike a rounded time
 
 
 class _Copy:
@@ -114,6 +115,11 @@ class PackedVideo:
     @property
     def size_bytes(self) -> int:
         return sum(member.size for member in self.members)
+
+    def get_modified_ns(self, archive_modified_ns: int) -> int:
+        """An appended version counts as newer than its archive, or outputs of the first would pass for its own."""
+        is_appended = any(member.replaces for member in self.members)
+        return archive_modified_ns + APPENDED_DELAY_NS if is_appended else archive_modified_ns
 
     def list_files(self, reader: ArchiveReader | None = None) -> list[MemberFile]:
         """Return the members, which are first decompressed if need be. Raises OSError or DamagedArchiveError.

@@ -48,7 +48,7 @@ from ...storage.member_paths import get_sample_path, list_unpacked_paths
 from ..provenance import SourceMetadata
 from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
 
-SPLIT_NAME = re.compile(r"(?<![a-z])(train|val|test|dev)(?:ing|id|idation)?(?![a-z])")
+SPLIT_NAME = re.compile(r"(train|val|test)(ing|id|idation)?[_-]?(videos?|sets?|splits?|\d*)")
 
 VideosByName = dict[str, list[SavedVideo]]
 
@@ -203,12 +203,14 @@ class VideoNames:
         """Return whether a name leads to another split than a video's, or to a folder of videos beside its own."""
         parts = _split_name(name)
         for own in map(_split_name, list_unpacked_paths(video.path)):
-            index = _find_differing_folder(parts, own)
-            if index is None:
-                continue
-            splits = [SPLIT_NAME.findall(folder.lower()) for folder in (parts[index], own[index])]
-            if (all(splits) and set(splits[0]).isdisjoint(splits[1])) or (*own[:index], parts[index]) in self._folders:
+            splits = _list_splits(parts), _list_splits(own[-len(parts) - 1 :])
+            if all(splits) and splits[0].isdisjoint(splits[1]):
                 return True
+            index = _find_differing_folder(parts, own)
+            if index is not None and parts[index] not in own:
+                beside, below = (*own[:index], parts[index]), (*own[: index + 1], parts[index])
+                if beside in self._folders or below in self._folders:
+                    return True
         return False
 
     @cached_property
@@ -268,6 +270,11 @@ class VideoNames:
                     endings += [(ending, video) for ending in _list_endings(sample, length)]
             self._key_endings[length] = _group_by_name(endings)
         return self._key_endings[length]
+
+
+def _list_splits(parts: list[str]) -> set[str]:
+    matches = (SPLIT_NAME.fullmatch(folder.lower()) for folder in parts[:-1])
+    return {match[1] for match in matches if match}
 
 
 def _list_endings(path: str, length: int) -> list[str]:
