@@ -388,3 +388,11 @@ def test_frames_are_released(feature: str, settings: Any, monkeypatch: pytest.Mo
     monkeypatch.setattr(PreprocessingChunk, "__init__", track)
     load(feature, **settings).extract(np.tile(FRAMES, (40, 1, 1, 1)), source_fps=25)
     assert max(counts) < len(counts) / 8
+
+
+@pytest.mark.parametrize("suffix", [".mp4", ".ts", ".npy"])
+def test_video_shorter_than_half_an_interval_gets_one_embedding(suffix: str, tmp_path: Path) -> None:
+    source = FRAMES[:50] if suffix == ".npy" else write_video(tmp_path / f"a{suffix}", FRAMES[:50], b_frames=2)
+    features = run("frames", source, fps=0.2)
+    assert features.embeddings.argmax(1).tolist() == [49]
+    assert (features.start_seconds.tolist(), features.end_seconds.tolist()) == ([0], [2])

@@ -79,7 +79,8 @@ class SamplerFactory:
             return StrideSampler(settings, frames, limit=limit)
         if choices.total is not None and choices.sampling != "middle":
             return TotalSampler(settings, frames, limit=limit)
-        return FrameSampler(settings, frames, limit=limit)
+        embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
+        return FrameSampler(settings, frames, limit=limit, keeps_short_video=embeds_each_frame)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         needs_next_frame = get_shared(settings, "stack_size") == self._frames_per_embedding - 1  # for optical flow

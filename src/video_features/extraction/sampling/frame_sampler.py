@@ -28,13 +28,25 @@ class FrameSampler(VisualSampler):
         frames      A B [C D E F G] H I J
         ticks        ^           ^
         selected                 G            not I, as in the full video
+
+    Args:
+        keeps_short_video: If a whole video ends before the middle of its first interval, select its last frame.
     """
 
-    def __init__(self, settings: VisualSettings, frames: FrameSource, *, limit: int = sys.maxsize) -> None:
+    def __init__(
+        self,
+        settings: VisualSettings,
+        frames: FrameSource,
+        *,
+        limit: int = sys.maxsize,
+        keeps_short_video: bool = False,
+    ) -> None:
         super().__init__(settings, frames, limit=limit)
         self._total = self.choices.total
         self._early_ticks = range(0)  # ticks in the segment that wait for its first frame
         self._has_all_ticks = False
+        self._keeps_short_video = keeps_short_video and self._is_full_video and self._requested_fps is not None
+        self._fallback: Frame | None = None  # until a frame is selected: the latest, extended to the video's start
         self._first_frame_seconds: Fraction | None = None  # where the ticks of sampling=first begin
         if self._requested_fps is not None and self.choices.sampling == "first":
             self._first_frame_seconds = get_first_frame_seconds(self.track)
@@ -103,15 +115,21 @@ class FrameSampler(VisualSampler):
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         if self._rate is None:
             return True
-        has_tick = bool(_intersect_ticks(self._rate.all_ticks(seconds, end_seconds), self._ticks))
+        has_tick = self._has_ticks(seconds, end_seconds)
         return has_tick or any(seconds <= start < end_seconds for start in self._edge_frames)
+
+    def _has_ticks(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        assert self._rate is not None
+        return bool(_intersect_ticks(self._rate.all_ticks(seconds, end_seconds), self._ticks))
 
     @cached_property
     def _edge_frames(self) -> list[Fraction]:
         """The start times of the segment's first and last frames, which may replace frames outside it."""
-        times = None if self._is_full_video else self._try_frame_times()
+        times = self._try_frame_times() if self._keeps_short_video or not self._is_full_video else None
         if times is None:
             return []
+        if self._is_full_video:
+            return [] if self._has_ticks(times.starts[0], times.end) else [times.starts[-1]]
         inside = self.frame_range.indices(len(times.starts), times.start_of)
         return [times.starts[inside[0]], times.starts[inside[-1]]] if inside else []
 
@@ -134,6 +152,10 @@ class FrameSampler(VisualSampler):
         position = self._locate(sample, end)
         filled = rate.take_ticks(sample.seconds, end)
         ticks = _intersect_ticks(filled, self._ticks)
+        if ticks:
+            self._fallback = None
+        elif self._keeps_short_video and not self.num_selected:
+            self._fallback = sample.retimed((self._fallback or sample).seconds, end)
         self._has_all_ticks = filled.stop >= self._ticks.stop
         grid = ConstantRate(rate.fps, rate.origin)  # a copy, because a gap moves the origin for the later frames
         if rate.origin < end < sample.end_seconds and self._total is not None:  # the gap gets no frames
@@ -151,6 +173,9 @@ class FrameSampler(VisualSampler):
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Yield the last frame for the remaining ticks, or once if the segment has no tick."""
+        fallback = self._fallback
+        if fallback is not None and not self._has_ticks(fallback.seconds, fallback.end_seconds):
+            yield fallback
         last = self._last
         if last is not None and self._rate is not None:
             rate = self._rate
@@ -183,7 +208,8 @@ class FrameSampler(VisualSampler):
             start += inside.start / track.fps if inside else 0
             end = rate.tick_time(rate.first_tick_from(end))
         expected = len(_intersect_ticks(rate.all_ticks(start, end), self._ticks))
-        return max(expected, 1) if coverage and not self._is_full_video else expected
+        has_minimum = self._keeps_short_video or not self._is_full_video
+        return max(expected, 1) if coverage and has_minimum else expected
 
     @property
     def _is_count_declared(self) -> bool:
