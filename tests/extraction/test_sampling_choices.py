@@ -20,6 +20,7 @@ from video_features import MediaError, SettingsError, Video, align, extract, loa
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.extraction.batching import PreprocessingChunk
+from video_features.media.file_track import FileTrack
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.settings import FrameSettings, setting
@@ -396,3 +397,43 @@ def test_video_shorter_than_half_an_interval_gets_one_embedding(suffix: str, tmp
     features = run("frames", source, fps=0.2)
     assert features.embeddings.argmax(1).tolist() == [49]
     assert (features.start_seconds.tolist(), features.end_seconds.tolist()) == ([0], [2])
+
+
+@pytest.fixture
+def finished_passes(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The kind of each track that has been decoded to its end."""
+    passes = []
+    finish = FileTrack.finish
+
+    def record(track: Any, file_end: Fraction) -> Any:
+        passes.append(track.kind)
+        return finish(track, file_end)
+
+    monkeypatch.setattr(FileTrack, "finish", record)
+    return passes
+
+
+@pytest.mark.parametrize(
+    ("name", "codec", "b_frames"),
+    [("a.avi", "mpeg4", 0), ("a.ts", "libx264", 0), ("a.ts", "mpeg2video", 2), ("a.ts", "mpeg2video", 0)],
+)
+def test_every_decodes_a_video_without_an_index_once(
+    name: str, codec: str, b_frames: int, tmp_path: Path, finished_passes: list[str]
+) -> None:
+    video = write_video(tmp_path / name, FRAMES[:60], codec=codec, b_frames=b_frames)
+    (outcome,) = extract(video, "frames", every="1s", window="1f")
+    assert outcome.features.embeddings.argmax(1).tolist() == [0, 25, 50]
+    assert outcome.features.end_seconds.tolist() == [1, 2, 2.4]
+    assert finished_passes == ["video"] and not outcome.warnings
+
+
+@pytest.mark.parametrize(("start", "ends"), [(0, [0.4, 0.8, 1.2, 1.6, 2, 2.4, 2.5]), (1.5, [1.9, 2.3, 2.5])])
+def test_every_decodes_an_audio_file_once(
+    start: float, ends: list[float], tmp_path: Path, finished_passes: list[str]
+) -> None:
+    audio = Video(write_audio(tmp_path / "a.wav", AUDIO, rate=RATE), start_seconds=start or None)
+    (outcome,) = extract(audio, "samples", every="0.4s", window="0.1s", anchor="end")
+    expected = [AUDIO[: round(end * RATE), 0][-RATE // 10 :] / 32768 for end in ends]
+    np.testing.assert_allclose(outcome.features.embeddings, expected, atol=1e-6)
+    assert outcome.features.end_seconds.tolist() == ends
+    assert finished_passes == ["audio"]

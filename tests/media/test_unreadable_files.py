@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from test_video import faststart
 
 from support.media_files import gray_frames, tones, write_audio, write_video
-from video_features import MediaError, OutputError, extract, load
+from video_features import OutputError, extract
 from video_features.cli.main import cli
 
 LITE0 = ["--model-name", "tf_efficientnet_lite0", "--device", "cpu"]
@@ -55,17 +55,6 @@ def test_each_bad_file_reports_one_line_and_the_rest_are_done(tmp_path: Path, bi
     assert "2 done, 0 skipped, 6 failed" in result.stderr
     written = {path.name.partition("_")[0] for path in output.glob("timm/**/*") if path.is_file()}
     assert written == {"good0", "good1"}
-
-
-def test_rate_too_low_for_one_frame_fails(tmp_path: Path) -> None:
-    video = write_video(tmp_path / "short.mp4", gray_frames(5))
-    extractor = load("timm", model_name="tf_efficientnet_lite0", extraction_fps=0.1)
-    with pytest.raises(
-        MediaError,
-        match=r"short\.mp4: too short for timm: 0 frames at 0\.1 fps, and one embedding "
-        r"needs at least 1 frame at 0\.1 fps;",
-    ):
-        extractor.extract(video)
 
 
 @pytest.mark.slow

@@ -78,11 +78,12 @@ class StepPooler:
         # A clip model has already reduced each window to one output.
         outputs = ([step] for step in range(grid.count)) if sampler.makes_clips else sampler.iter_step_items()
         self._upcoming = (_OpenStep(stream, grid, step, indices) for step, indices in enumerate(outputs))
-        self._next = next(self._upcoming, None)
+        self._next: _OpenStep | None = None
         self._open: deque[_OpenStep] = deque()
         self._index = 0  # of the next output
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
+        self._next = self._next or next(self._upcoming, None)  # not earlier, as the grid may grow during decoding
         while self._next is not None and self._next.missing[0] <= self._index:
             self._open.append(self._next)
             self._next = next(self._upcoming, None)
@@ -93,7 +94,7 @@ class StepPooler:
             yield self._open.popleft().finish()
 
     def finish(self) -> Iterator[TimedEmbedding]:
-        if self._open or self._next is not None:
+        if self._open or self._next or next(self._upcoming, None):
             raise MediaError("some time steps have no frames, although the file lists them", hints=["is it damaged?"])
         return iter(())
 

@@ -13,6 +13,7 @@ from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
 from ..messages import Hint
 from ..settings import FeatureSettings, VisualSettings
+from ..settings.feature_settings import get_segmentation_settings
 from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import get_shared
 from .input_choices import takes_clips
@@ -29,10 +30,13 @@ from .sampling.step_samplers import (
     ClipStepSampler,
     FrameStepSampler,
     SilentTrack,
+    StreamingAudioStepSampler,
 )
 from .sampling.timeline import StepGrid, get_audio_extent, get_timeline
 from .sampling.visual_sampler import FrameSource, VisualSampler
 from .stream import Stream
+
+MAX_STREAMED_SECONDS = 120  # of a step or window, since the audio of a few of them is held in memory
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -115,6 +119,8 @@ class SamplerFactory:
             if any(length is not None and length.in_frames for length in (choices.every, choices.window)):
                 hint = Hint("give {every} and {window} in seconds")
                 raise MediaError(f"{source.location}: there is no video whose frames could be counted", hints=[hint])
+            if self._can_stream_steps():
+                return StreamingAudioStepSampler(window, source, audio, segment, self.settings)
             timeline = None
             extent = get_audio_extent(source, audio)
         else:
@@ -126,3 +132,10 @@ class SamplerFactory:
                 audio = SilentTrack(*extent, window.rate)
         grid = StepGrid(choices, segment or Segment(), extent, timeline)
         return AudioStepSampler(grid, window, audio, segment, self.settings)
+
+    def _can_stream_steps(self) -> bool:
+        """Return False if the length of the audio is needed in advance, as for the middle of a segment."""
+        every, window = self._choices.every, self._choices.window
+        if every is None or any(get_segmentation_settings(self.settings)):
+            return False
+        return max(every.amount, (window or every).amount) <= MAX_STREAMED_SECONDS

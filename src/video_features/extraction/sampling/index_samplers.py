@@ -108,6 +108,7 @@ class ListSampler(IndexSampler):
     """Selects the frames that a subclass lists before decoding starts, from the timestamps of all frames."""
 
     _num_seen = 0  # the frames of the video up to the latest sample
+    _has_unexpected_frames = False
 
     @property
     def is_sparse(self) -> bool:
@@ -120,6 +121,14 @@ class ListSampler(IndexSampler):
     def describe(self, count: int) -> str:
         return pluralize(count, "frame")
 
+    def warnings(self) -> Iterator[str]:
+        yield from super().warnings()
+        if self._last is None or not self._timeline.is_predicted:
+            return
+        lacks_last_frames = self._num_seen < self._inside.stop and not self.is_done
+        if self._has_unexpected_frames or lacks_last_frames:
+            yield "the decoded frames differ from the video's packets, by which they are counted; is it damaged?"
+
     def _expected_without_limit(self) -> int:
         return len(self._indices)
 
@@ -127,6 +136,8 @@ class ListSampler(IndexSampler):
         self._effective_end(sample)  # reports gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
+        if stop != first + 1:
+            self._has_unexpected_frames = True
         if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
             stop = max(first, self._num_seen) + 1
         self._num_seen = stop

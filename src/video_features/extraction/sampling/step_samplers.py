@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from ...media import AudioTrack, Frame, Track
+from ...media import AudioChunk, AudioTrack, Frame, MediaSource, Track
 from ...media.audio.downmix import MonoSamples
 from ...media.source import TrackMetadata
 from ...media.timeline.frame_rates import round_half_away
@@ -28,11 +28,21 @@ from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
 from ...settings import FeatureSettings, VisualSettings
 from ...settings.lengths import Length
+from ...settings.sampling_choices import SamplingChoices
 from .audio_sampler import AudioSampler, make_excerpt
 from .audiovisual_sampler import AudioPairing, FrameWithAudio
 from .base import AudioExcerpt, fail_without_pixels, read_samples
 from .index_samplers import ListSampler
-from .timeline import EPSILON, Indices, StepGrid, round_down, round_up
+from .timeline import (
+    EPSILON,
+    MAX_CODEC_PADDING_SECONDS,
+    Indices,
+    StepGrid,
+    get_audio_extent,
+    round_down,
+    round_up,
+    trim_codec_padding,
+)
 from .visual_sampler import FrameSource, VisualSampler
 
 
@@ -247,7 +257,7 @@ class AudioStepSampler(AudioSampler):
     ) -> None:
         super().__init__(window, track, segment, None if isinstance(track, SilentTrack) else settings)
         self.step_grid = grid
-        self.num_selected = self.expected_count()
+        self.num_selected = self._count_grid_samples()
         self._step = 0  # the next excerpt is number `_window_index` of this step
 
     @property
@@ -259,6 +269,9 @@ class AudioStepSampler(AudioSampler):
             yield "there is no audio, so the time steps of audio models have the embedding of silence"
 
     def expected_count(self) -> int:
+        return self._count_grid_samples()
+
+    def _count_grid_samples(self) -> int:
         grid = self.step_grid
         return max(1, round((grid.end - grid.start) * self._window.rate)) if grid.count else 0
 
@@ -267,11 +280,12 @@ class AudioStepSampler(AudioSampler):
         return True
 
     def iter_step_items(self) -> Iterator[Sequence[int]]:
-        first = 0
-        for step in range(self.step_grid.count):
+        first = step = 0
+        while step < self.step_grid.count:  # which may grow
             stop = first + self._get_step_audio(step).num_excerpts
             yield range(first, stop)
             first = stop
+            step += 1
 
     def finish(self) -> Iterator[AudioExcerpt]:
         return self._cut_windows(self.resampler.finish(), is_last=True)
@@ -296,7 +310,7 @@ class AudioStepSampler(AudioSampler):
             audio = self._get_step_audio(self._step)
             first = audio.first + audio.window.shifted_start(self._window_index, audio.length)
             stop = min(first + audio.window.size, audio.first + audio.length)
-            if stop > buffer_end and not is_last:
+            if not is_last and (stop > buffer_end or not self._is_settled(self._step)):
                 self._buffer = self._buffer[max(0, self._find_first_needed(first) - buffer_start) :]
                 return
             excerpt = read_samples(self._buffer, first - buffer_start, stop - first)
@@ -307,13 +321,93 @@ class AudioStepSampler(AudioSampler):
             if self._window_index == audio.num_excerpts:
                 self._step += 1
                 self._window_index = 0
-        self._buffer = self._buffer[:0]
+        self._buffer = self._buffer[-rate:]  # a grid that grows may start in the last second
+
+    def _is_settled(self, step: int) -> bool:
+        """Return whether a step and its window can no longer change."""
+        return True
 
     def _find_first_needed(self, next_excerpt: int) -> int:
         """Return the first sample to keep: the next step's window may start before the next excerpt."""
         if self._step + 1 == self.step_grid.count:
             return next_excerpt
         return min(next_excerpt, self._get_step_audio(self._step + 1).first)
+
+
+class StreamingAudioStepSampler(AudioStepSampler):
+    """For `every` without video: extends the grid during decoding, which spares a pass to find the audio's end.
+
+    The end shortens the last step, and may move its window. So a step waits until two more have begun, the first of
+    which `StepPooler` reads ahead.
+    """
+
+    def __init__(
+        self,
+        window: AudioWindow,
+        source: MediaSource,
+        track: AudioTrack,
+        segment: Segment | None,
+        settings: FeatureSettings,
+    ) -> None:
+        empty = Fraction(0), Fraction(0)
+        grid = StepGrid(SamplingChoices.from_settings(settings), segment or Segment(), empty, None)
+        super().__init__(grid, window, track, segment, settings)
+        self._source = source
+        self._decoded_end = Fraction(0)
+        self._knows_end = False
+        self._pending: list[MonoSamples] = []  # joined once per step, since the buffer is long
+
+    @property
+    def end_seconds(self) -> Fraction | None:
+        return self.track.end_seconds
+
+    def expected_count(self) -> int:
+        self._settle(*get_audio_extent(self._source, self.track))
+        return self.num_selected
+
+    def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
+        self._settle_at_decoded_end()
+        super().check_start(end, tolerance_seconds=tolerance_seconds)
+
+    def push(self, sample: AudioChunk) -> Iterator[AudioExcerpt]:
+        if self._start_seconds is None:
+            self._start_seconds = sample.seconds
+        self._decoded_end = sample.end_seconds
+        self._pending.append(self.resampler.push(sample))
+        grid = self.step_grid
+        earliest_end = sample.end_seconds - MAX_CODEC_PADDING_SECONDS
+        if self.segment.ends_by(earliest_end):
+            self._settle_at_decoded_end()
+        if self._knows_end:
+            yield from self._cut_windows(self._take_pending())
+        elif earliest_end >= grid.source_end + 1 / grid.steps_per_second:
+            grid.set_extent(self._start_seconds, earliest_end)
+            yield from self._cut_windows(self._take_pending())
+            self.is_done = False
+
+    def finish(self) -> Iterator[AudioExcerpt]:
+        self._settle_at_decoded_end()
+        self._pending.append(self.resampler.finish())
+        return self._cut_windows(self._take_pending(), is_last=True)
+
+    def _take_pending(self) -> MonoSamples:
+        samples = np.concatenate(self._pending)
+        self._pending.clear()
+        return samples
+
+    def _settle_at_decoded_end(self) -> None:
+        if self._start_seconds is not None:
+            self._settle(self._start_seconds, trim_codec_padding(self.track, self._decoded_end))
+
+    def _settle(self, start: Fraction, end: Fraction) -> None:
+        self.step_grid.set_extent(start, end)
+        self.num_selected = self._count_grid_samples()
+        self._knows_end = True
+
+    def _is_settled(self, step: int) -> bool:
+        grid = self.step_grid
+        _, window_end = grid.locate_seconds(step)
+        return self._knows_end or (step + 2 < grid.count and window_end < grid.end)
 
 
 def _mute_outside(samples: MonoSamples, first: int, grid: StepGrid, rate: int) -> None:

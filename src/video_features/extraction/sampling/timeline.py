@@ -21,6 +21,7 @@ import numpy.typing as npt
 
 from ...media import AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
 from ...media.file_track import decode_track
+from ...media.seeking.packet_index import predict_frame_times
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
@@ -47,7 +48,8 @@ class FrameTimeline:
     Before and after the video, positions continue at its average rate.
     """
 
-    def __init__(self, times: FrameTimes, fps: Fraction, rounding: Fraction) -> None:
+    def __init__(self, times: FrameTimes, fps: Fraction, rounding: Fraction, *, is_predicted: bool = False) -> None:
+        self.is_predicted = is_predicted  # from the packets of a format that has no index of its frames
         self.fps = fps
         self.count = len(times.starts)
         self.start = times.start_of(0)
@@ -93,9 +95,23 @@ class FrameTimeline:
 def get_timeline(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) -> FrameTimeline:
     """Return a track's timeline. The first call scans the file, and may raise MediaError."""
     if track not in _timelines:
-        times = read_frame_times()  # this may correct the track's frame rate
-        _timelines[track] = FrameTimeline(times, track.fps, get_timestamp_rounding(track))
+        predicted = _predict_times(track)
+        times = predicted or read_frame_times()  # this may correct the track's frame rate
+        _timelines[track] = FrameTimeline(
+            times, track.fps, get_timestamp_rounding(track), is_predicted=predicted is not None
+        )
     return _timelines[track]
+
+
+def _predict_times(track: FrameTrack) -> FrameTimes | None:
+    """Return the frame times of an AVI, TS or similar file without decoding all of it, if that is possible."""
+    if not isinstance(track, VideoFileTrack):
+        return None
+    times = predict_frame_times(track)
+    if times is None or times.starts[0] != get_first_frame_seconds(track):
+        return None
+    track.check_header(times.extent(track.fps), packets=len(times.starts))
+    return times
 
 
 def get_first_frame_seconds(track: FrameTrack) -> Fraction:
@@ -118,11 +134,16 @@ def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, 
             if start is None:
                 start = chunk.seconds
             end = chunk.end_seconds
-        declared = track.end_seconds
-        if track.is_length_stated and declared and declared < end < declared + MAX_CODEC_PADDING_SECONDS:
-            end = declared
-        _audio_extents[track] = start or Fraction(0), end
+        _audio_extents[track] = start or Fraction(0), trim_codec_padding(track, end)
     return _audio_extents[track]
+
+
+def trim_codec_padding(track: AudioTrack, decoded_end: Fraction) -> Fraction:
+    """Return the end of the audio in seconds."""
+    declared = track.end_seconds
+    if track.is_length_stated and declared and declared < decoded_end < declared + MAX_CODEC_PADDING_SECONDS:
+        return declared
+    return decoded_end
 
 
 def get_timestamp_rounding(track: FrameTrack) -> Fraction:
@@ -180,13 +201,20 @@ class StepGrid:
         timeline: FrameTimeline | None,
         default_window: Length | None = None,
     ) -> None:
-        self.start, self.end = segment.overlap(*extent)
-        self.source_end = extent[1]
         self.media_type = "audio" if timeline is None else "video"
         self.frames = range(0) if timeline is None else timeline.find_frames(segment)
         self._timeline = timeline
         self._window = choices.window or default_window
         self._anchor = choices.anchor
+        self._choices = choices
+        self._segment = segment
+        self.set_extent(*extent)
+
+    def set_extent(self, start: Fraction, end: Fraction) -> None:
+        """Lay out the steps for a source of this extent."""
+        choices, segment, timeline = self._choices, self._segment, self._timeline
+        self.start, self.end = segment.overlap(start, end)
+        self.source_end = end
         self._step = choices.every or Length((self.end - self.start) / (choices.steps or 1))
         if self.start == self.end or (timeline is not None and not self.frames):
             self.count = 0

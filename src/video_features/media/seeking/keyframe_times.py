@@ -15,13 +15,10 @@ from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
 from ..timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
-from .packet_index import get_packet_index, was_indexed
+from .packet_index import SCANNABLE_FORMATS, get_packet_index, was_indexed
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS
 
 log = logging.getLogger(__name__)
-
-# Seeking is inexact in these formats, but their packets can be indexed, and then read without being decoded.
-SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
 
 
 def can_decode_only_keyframes(track: VideoFileTrack) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from array import array
 from bisect import bisect_left
 from collections.abc import MutableSequence, Sequence
@@ -29,6 +30,9 @@ log = logging.getLogger(__name__)
 
 # For these codecs, FFmpeg's decoder can skip non-reference frames.
 NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
+# Seeking is inexact in these formats, but their packets can be indexed, and then read without being decoded.
+SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
+MAX_PLACEHOLDER_BYTES = 8  # an MPEG-4 packet this small has no frame of its own, as after Xvid's packed B-frames
 
 # The result of `get_packet_index`, for as long as its track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
@@ -54,6 +58,7 @@ class PacketIndex:
     can_skip_nonreference: bool = False
     file_end: Fraction = Fraction(0)  # the end of the last packet of any stream, in seconds
     last_duration: Fraction = Fraction(0)  # of the last frame, in seconds; 0 if not declared
+    smallest_packet_bytes: int = sys.maxsize
     can_skip_gops: bool = False  # the dependencies are reliable too, and no displayed packet precedes all keyframes
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
@@ -133,6 +138,22 @@ def get_exact_frame_times(track: VideoFileTrack) -> FrameTimes:
     return _exact_times[track]
 
 
+def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
+    """For one of `SCANNABLE_FORMATS`, return the times of its packets if each should yield one frame, or else None."""
+    if track.container.format not in SCANNABLE_FORMATS or track.codec in HIDDEN_FRAME_CODECS:
+        return None
+    always_has_delay = track.codec in ("mpeg1video", "mpeg2video")  # so FFmpeg reports B-frames where there are none
+    packets = None
+    with log_and_ignore(FFMPEG_ERRORS, log, "Decoding to find the frame times"), track.reopen() as reopened:
+        packets = build_packet_index(reopened, trusts_order=always_has_delay)
+    if packets is None or not packets.can_skip_gops or not _has_intact_ends(track, packets):
+        return None
+    lacks_pts = track.stream.codec_context.has_b_frames and packets.pts == packets.dts
+    if lacks_pts or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES or track.lacks_bytes():
+        return None
+    return packets.frame_times(track)
+
+
 def _get_index_of_frames(track: VideoFileTrack) -> PacketIndex | None:
     can_index = track.container.format in SEEKABLE_FORMATS and track.codec not in HIDDEN_FRAME_CODECS
     return get_packet_index(track) if can_index else None
@@ -206,6 +227,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
         if ended or packet.pts is None or packet.is_corrupt or (has_side_data and packet.has_sidedata("new_extradata")):
             return None
         index = len(packets.pts)
+        packets.smallest_packet_bytes = min(packets.smallest_packet_bytes, packet.size)
         packets.pts.append(packet.pts)
         packets.dts.append(packet.pts if packet.dts is None else packet.dts)
         durations.append(packet.duration or 0)
