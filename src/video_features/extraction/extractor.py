@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import logging
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, fields, replace
 from functools import cache, partial
+from itertools import islice
 from pathlib import PurePath
-from typing import Any, Protocol, SupportsIndex
+from typing import Any, Protocol, SupportsIndex, TypeGuard
 
 import numpy as np
 
@@ -18,14 +20,16 @@ from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
-from ..media.identity import Frames, as_source
+from ..media.identity import Frames
 from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
+from ..media.memory_frames import FrameIterator, as_source
+from ..media.memory_sources import Pipe, convert_pipe
 from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.segments import Segment, make_segment
 from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
 from ..media.video_spec import Video
-from ..messages import Hint, Message, to_message
+from ..messages import Hint, Message, Setting, to_message
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
@@ -60,6 +64,7 @@ from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyon
 from .shot_follower import ShotFollower
 from .stream import Stream, copy_with, flatten_streams
 from .stream_model import StreamModel, WeightsInMemory, get_stream_model
+from .streaming import find_setting_that_needs_length, iter_pieces
 
 log = logging.getLogger(__name__)
 
@@ -300,10 +305,10 @@ class Extractor:
         """Extract the features of one video, audio file, folder of images or array.
 
         Args:
-            source: A path, a URL, a `Video`, which may have a time range, or uint8 RGB frames: an array or tensor
-                (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images. Also a member of an archive
-                (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of `datasets`, or
-                torchcodec's `VideoDecoder`.
+            source: A path, a URL, a `Video`, which may have a time range, or uint8 frames in RGB or gray: an array or
+                tensor (T, H, W, 3) or (T, 3, H, W), or a list or generator of such frames or of PIL images. Also a
+                member of an archive (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of
+                `datasets`, or torchcodec's `VideoDecoder`.
             source_fps: Frames per second of a folder of images or an array.
             start_seconds: The start of the time range to extract. By default, the start of the source.
             end_seconds: The end of the time range, exclusive. By default, the end of the source.
@@ -312,12 +317,60 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
-        video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="extractor.extract")
+        reads_once = _find_need_for_length(self) is None
+        video, opened = open_single_video(
+            source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
+        )
         with opened:
-            result = self.vf_run(opened, video.columns)
-        if isinstance(result, Exception):
-            raise result
+            result = _run_or_raise(self, opened, video.columns)
         return result.with_name(video.named(opened.identity.name), self.name)
+
+    def iter_extract(
+        self,
+        source: Source | Frames | Video,
+        *,
+        source_fps: float | None = None,
+        start_seconds: float | None = None,
+        end_seconds: float | None = None,
+    ) -> Generator[Features, None, None]:
+        """Yield the features of one video in pieces, while it is read. Leaving the loop stops the work.
+
+        The arguments are those of `extract`. A generator of frames or a pipe may be endless. It is read in another
+        thread, a few frames ahead, and each frame is copied.
+
+        Yields:
+            One or more consecutive time steps. Joined together, they are the result of `extract`.
+
+        Raises:
+            MediaError: The source cannot be read to the end, or is too short for one embedding.
+            SettingsError: The source is a generator or a pipe, and a setting needs its length.
+        """
+        self.ensure_loaded()
+        converted = as_source(convert_pipe(source))
+        is_live = _is_live(converted.source if isinstance(converted, Video) else converted)
+        need = _find_need_for_length(self)
+        if is_live and need is not None:
+            raise SettingsError(
+                Message("{} needs the whole length of the video, but a generator or a pipe may be endless", need),
+                hints=["if it has an end, use extractor.extract"],
+            )
+        video, opened = open_single_video(
+            converted, source_fps, start_seconds, end_seconds, caller="extractor.iter_extract", reads_once=True
+        )
+        name = video.named(opened.identity.name)
+        if _takes_whole_video(self):
+            with opened:
+                whole = _run_or_raise(self, opened, video.columns)
+            yield whole.with_name(name, self.name)
+            return
+
+        def create_pipeline() -> FeaturePipeline:
+            shots = None if self.segmenter is None else _run_or_raise(self.segmenter, opened)
+            return self.create_pipeline(opened, Staging(), Batcher(), shots)
+
+        with closing(iter_pieces(opened, create_pipeline, is_live=is_live)) as pieces:
+            for piece in pieces:
+                yield piece.with_name(name, self.name)
 
     def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
         """Return the features of an open source, or the error. `cells` are the other columns of its row."""
@@ -491,6 +544,26 @@ def has_local_weights(extractor: Extractor) -> bool:
     return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
 
 
+def _run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
+    result = extractor.vf_run(source, cells)
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def _takes_whole_video(extractor: Extractor) -> bool:
+    return type(extractor).vf_run is not Extractor.vf_run
+
+
+def _find_need_for_length(extractor: Extractor) -> Setting | str | None:
+    """Return the model or the setting that rules out a live source."""
+    return extractor.name if _takes_whole_video(extractor) else find_setting_that_needs_length(extractor.settings)
+
+
+def _is_live(source: object) -> TypeGuard[FrameIterator | Pipe]:
+    return isinstance(source, Pipe) or (isinstance(source, FrameIterator) and source.is_unread)
+
+
 def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
     batcher = Batcher()
@@ -539,8 +612,12 @@ def open_single_video(
     end_seconds: float | None,
     *,
     caller: str,
+    reads_once: bool = False,
 ) -> tuple[Video, MediaSource]:
-    """Check the arguments of a function that reads one video, and return that video and its open source."""
+    """Check the arguments of a function that reads one video, and return that video and its open source.
+
+    Unless the caller `reads_once`, the frames of a generator are collected first.
+    """
     fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
     segment = make_segment(start_seconds, end_seconds)
     name = "array"
@@ -558,7 +635,12 @@ def open_single_video(
         source = source.source
     video: Source = as_source(source)
     _check_single_input(video, caller, has_fps=fps is not None)
-    opened = open_source(video, fps=fps, segment=segment, array_name=name)
+    if reads_once and _is_live(video):
+        from ..media.live_sources import open_live_source  # imports the FFmpeg libraries
+
+        opened: MediaSource = open_live_source(video, name, fps, segment)
+    else:
+        opened = open_source(video, fps=fps, segment=segment, array_name=name)
     start = None if segment is None else float(segment.start)
     end = float(segment.end) if segment is not None and segment.end else None
     return Video(video, start, end, video_id, columns=columns), opened
@@ -567,7 +649,12 @@ def open_single_video(
 def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
     """Raise MediaError for a list, or for a folder that is not the frames of one video."""
     hint = f"{caller} reads one video; for several, use video_features.extract(videos, feature)"
-    if isinstance(source, list | tuple | set | dict | Iterator):
+    if isinstance(source, Iterator):
+        found = [type(item).__name__ for item in islice(source, 1)]
+        if not found:
+            raise MediaError("the iterator has no frames")
+        raise MediaError(f"expected an iterator of frames, found one of {found[0]}: {hint}")
+    if isinstance(source, list | tuple | set | dict):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}: {hint}")
     if not isinstance(source, str | os.PathLike):
         return

@@ -12,7 +12,7 @@ import math
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
@@ -93,6 +93,7 @@ class FeaturePipeline:
         outputs = list_outputs(streams)
         self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
+        self._num_taken = 0  # time steps before those in `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
         on_frame = staging.show if getattr(settings, "preview", False) else None
         self._processor = (
@@ -172,6 +173,43 @@ class FeaturePipeline:
         except Exception as error:
             return self._fail(error)
 
+    def take_finished(self, *, keep: int = 0) -> Iterator[Features]:
+        """Yield and forget the time steps that all streams have, if any. Raises the pipeline's error.
+
+        The last `keep` of them stay. The staging must be in memory.
+        """
+        count = min(map(len, self._spans.values())) - keep
+        if count > 0 and all(check.has_passed for check in self._checks.values()):
+            if self._source_metadata is None:
+                self._fps = self.sampler.fps
+                self._source_metadata = self._describe_source()
+            features = self._build_features(count)
+            self._num_taken += count
+            for spans in self._spans.values():
+                del spans[:count]
+            yield features
+        if self.error is not None:
+            raise self.error
+        for check in self._checks.values():
+            check.finish()
+
+    def catch_up(self) -> Iterator[Features]:
+        """Like `take_finished`, but also compute all time steps whose samples have been pushed."""
+        return self._take_each(self._processor.catch_up())
+
+    def iter_remaining(self) -> Iterator[Features]:
+        """Replaces `finish` for a caller of `take_finished`."""
+        yield from self.take_finished(keep=1)
+        yield from self._take_each(self._processor.drain(), keep=1)
+        self._store_pooled()
+        self._source.warnings.finish()
+        yield from self.take_finished()
+
+    def _take_each(self, embeddings: KeyedEmbeddings, keep: int = 0) -> Iterator[Features]:
+        for embedding in embeddings:
+            self._append(iter([embedding]))
+            yield from self.take_finished(keep=keep)
+
     @property
     def dropped_share(self) -> float:
         """After `end`, the share of the selected frames that follow the last full clip of the video or a segment."""
@@ -244,7 +282,7 @@ class FeaturePipeline:
         probe = stream.vf_model_slot.probe
         if probe is None:
             return
-        if not self._spans[key]:
+        if not self._spans[key] and not self._num_taken:
             stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
         if embedding.value.shape != stream.output_shape:
             raise MediaError(
@@ -263,7 +301,7 @@ class FeaturePipeline:
             if stream.vf_integer_dtypes
             else embedding
         )
-        if self._checks[key].is_finite(len(self._spans[key]), checked):
+        if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
         self._spans[key].append(embedding.span)
@@ -296,17 +334,18 @@ class FeaturePipeline:
             return replace(metadata, segments=segments, range_rule=RANGE_RULE_VERSION)
         return metadata if self._source.segment is None else replace(metadata, range_rule=RANGE_RULE_VERSION)
 
-    def _build_features(self) -> Features:
+    def _build_features(self, count: int | None = None) -> Features:
+        """Return the first `count` time steps, by default all."""
         assert self._source_metadata is not None
         streams = self._streams
         values = LazyArrays(
             {
-                output.key: self._finish_values(output, len(self._spans[stream.key]))
+                output.key: self._finish_values(output, count or len(self._spans[stream.key]))
                 for stream in streams
                 for output in list_outputs([stream])
             }
         )
-        spans = self._spans[streams[0].key]  # all streams have the same timestamps
+        spans = self._spans[streams[0].key][:count]  # all streams have the same timestamps
         steps = streams[0].steps
         fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
@@ -316,12 +355,12 @@ class FeaturePipeline:
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
         predictions = {
-            list_outputs([stream])[0].key: self._list_predictions(stream)
+            list_outputs([stream])[0].key: self._list_predictions(stream)[:count]
             for stream in streams
             if stream.labels is not None
         }
         scales = {
-            key: np.array(buffer.scales[: len(spans)], np.float32)
+            key: buffer.take_scales(len(spans))
             for key, buffer in self._buffers.items()
             if isinstance(buffer, QuantizingBuffer)
         }
@@ -379,6 +418,10 @@ class FiniteCheck:
             raise self._error(" and perhaps more") from FloatingPointError()
         return False
 
+    @property
+    def has_passed(self) -> bool:
+        return not self._bad
+
     def finish(self) -> None:
         """Raise MediaError if any embedding was not finite."""
         if self._bad:
@@ -422,6 +465,17 @@ def feed_pipelines(
     `on_progress` gets the position in seconds, several times a second and at the end. If the source cannot be read,
     all pipelines are canceled and MediaError is raised.
     """
+    for _ in iter_feeding(source, pipelines, on_progress):
+        pass
+
+
+def iter_feeding(
+    source: MediaSource,
+    pipelines: Sequence[FeaturePipeline],
+    on_progress: Callable[[float], object] = lambda _: None,
+    read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
+) -> Generator[None, None, None]:
+    """Like `feed_pipelines`, but pause after each sample. The source's samples pass through `read`."""
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
     consumers: dict[Track, list[FeaturePipeline]] = {}
     for pipeline in active:
@@ -436,7 +490,7 @@ def feed_pipelines(
     now = last_report = last_release = time.monotonic()
     try:
         frame_filter = _choose_frame_filter(active)
-        for track, sample in source.samples(needed_tracks, frame_filter, in_step=interleave):
+        for track, sample in read(source.samples(needed_tracks, frame_filter, in_step=interleave)):
             decoding_seconds += time.monotonic() - now
             for pipeline in tuple(consumers[track]):
                 if not pipeline.is_done:  # another track may have ended it
@@ -448,6 +502,7 @@ def feed_pipelines(
             if not isinstance(sample, MediaError):
                 position = float(sample.end_seconds)
             del sample  # a large frame must not stay in memory while the next one is decoded
+            yield
             now = time.monotonic()
             if now - last_report > REPORT_EVERY_SECONDS:
                 on_progress(position)

@@ -111,6 +111,13 @@ class SegmentProcessor:
             if self._counts[key] == min(self._counts.values()):
                 yield key, embedding
 
+    def catch_up(self) -> KeyedEmbeddings:
+        """Yield all embeddings of the samples so far, without waiting for a full chunk or batch."""
+        yield from self._push_items(self._items)
+        for key, chain in self._chains.items():
+            if isinstance(chain, StreamChain):
+                yield from self._join_steps(key, chain.catch_up())
+
     def cancel(self) -> None:
         for chain in self._chains.values():
             chain.cancel()
@@ -243,6 +250,12 @@ class StreamChain:
             with timed("waiting for the model"):
                 wait_for_result(self._running[0][0].results)
             yield from self._pop_ready()
+
+    def catch_up(self) -> Iterator[TimedEmbedding]:
+        if self._upstream is not None:
+            self._preprocess(list(self._upstream.catch_up()))
+        self._flush()
+        yield from self.drain()
 
     def cancel(self) -> None:
         if self._upstream is not None:

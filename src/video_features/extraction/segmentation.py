@@ -158,6 +158,13 @@ class MultiSegmentProcessor:
         while self._active:
             yield from self._finish_first()
 
+    def catch_up(self) -> KeyedEmbeddings:
+        while self._active and self._active[0].has_ended:
+            yield from self._finish_first()
+        if self._active:
+            self._active[0].catch_up()
+            yield from self._pop_embeddings(self._active[0])
+
     def cancel(self) -> None:
         for active in self._active:
             active.processor.cancel()
@@ -242,6 +249,9 @@ class _ActiveSegment:
             self._end = grid.end
         if self._has_samples or grid is not None:
             self._add(self.processor.end())
+
+    def catch_up(self) -> None:
+        self._add(self.processor.catch_up())
 
     def finish(self) -> None:
         self._add(self.processor.drain())

@@ -10,7 +10,8 @@ checks/, parsers/     detection of encryption, truncation and damage; the binary
 timeline/             time ranges, frame rates and windows
 """
 
-from .identity import Identity, Source, as_source, identify
+from .identity import Identity, Source, identify
+from .memory_frames import as_source
 from .open_source import open_source
 from .source import (
     RGB,

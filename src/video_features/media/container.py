@@ -53,6 +53,8 @@ class Container:
     `handle` is the PyAV container. Times in seconds are relative to the container's start unless noted otherwise.
     """
 
+    is_live = False  # True for a pipe, which can neither seek nor be reopened
+
     def __init__(
         self, file: AvInput, identity: Identity, warnings: SourceWarnings | None = None, hwaccel: Any = None
     ) -> None:

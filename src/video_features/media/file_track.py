@@ -59,7 +59,7 @@ class FileTrack(Generic[S]):
         if stream.codec_context is None:
             raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
         if not stream.codec_context.is_open:  # another track may have decoded the stream
-            stream.thread_type = "AUTO"
+            stream.thread_type = "SLICE" if container.is_live else "AUTO"  # each frame thread delays by a frame
         self.container = container
         self.stream = stream
         self.options = options

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import os
 import stat
-import sys
 import urllib.parse
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -42,7 +40,8 @@ from .archives.base import SMALL_BUFFER_BYTES
 from .archives.packed_video import PackedVideo
 from .formats.npy import NPY_SUFFIX
 from .image_folders import is_series_path, list_images
-from .memory_sources import MemoryVideo, convert_memory_video
+from .memory_frames import FrameIterator, check_frame_array, hash_frames
+from .memory_sources import MemoryVideo
 from .parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from .remote_files import get_remote_size, open_remote
 from .source_paths import stat_source
@@ -70,8 +69,17 @@ class FileCell(TypedDict):
 
 
 Source = str | PathLike[str] | npt.NDArray[np.uint8] | MemoryVideo
-# uint8 RGB: a tensor (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images. Or an encoded video.
-Frames = SupportsArray | PilImage | Sequence[SupportsArray | PilImage] | bytes | IO[bytes] | FileCell | FrameDecoder
+# uint8: a tensor (T, H, W, 3) or (T, 3, H, W), or a list or iterator of frames or PIL images. Or an encoded video.
+Frames = (
+    SupportsArray
+    | PilImage
+    | Sequence[SupportsArray | PilImage]
+    | Iterator[SupportsArray | PilImage]
+    | bytes
+    | IO[bytes]
+    | FileCell
+    | FrameDecoder
+)
 
 
 @dataclass(frozen=True)
@@ -133,54 +141,6 @@ def read_version(path: Path, location: str = "") -> FileVersion:
     return FileVersion(size, max(image.st_mtime_ns for image in images), status.st_ino, status.st_ctime_ns)
 
 
-def as_source(value: Any) -> Any:
-    """Convert `Frames` to an array (T, H, W, 3) or a `MemoryVideo`. Other values pass through, such as paths.
-
-    Raises:
-        MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
-    """
-    value = convert_memory_video(value)
-    if _is_pil_image(value):
-        if getattr(value, "n_frames", 1) > 1:
-            raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
-        value = [value]
-    if isinstance(value, list | tuple) and value and all(map(_is_frame, value)):
-        frames = list(map(_to_array, value))
-        for index, frame in enumerate(frames):
-            if frame.shape != frames[0].shape:
-                raise MediaError(
-                    f"frame {index} has the shape {frame.shape}, and frame 0 {frames[0].shape}: resize them to one size"
-                )
-        value = np.stack(frames)
-    if not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
-        return value
-    array = _to_array(value)
-    is_channels_first = array.ndim == 4 and array.shape[1] == 3 and array.shape[3] != 3
-    return np.ascontiguousarray(array.transpose(0, 2, 3, 1)) if is_channels_first else array
-
-
-def _is_pil_image(value: object) -> bool:
-    """Test the type without importing Pillow: if it is not loaded, no such image exists."""
-    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
-
-
-def _is_frame(value: object) -> bool:
-    return _is_pil_image(value) or (hasattr(value, "__array__") and getattr(value, "ndim", 0) == 3)
-
-
-def _to_array(value: Any) -> npt.NDArray[Any]:
-    """Convert a tensor on any device, or a PIL image, to a NumPy array."""
-    if isinstance(value, np.ndarray):
-        return value
-    if not _is_pil_image(value):
-        return np.asarray(value.detach().cpu() if hasattr(value, "detach") else value)
-    if value.mode.startswith(("I", "F")):  # Pillow would clip the values
-        raise MediaError(f"expected a PIL image with 8 bits per channel, found mode {value.mode}: convert it first")
-    from PIL import ImageOps
-
-    return np.asarray(ImageOps.exif_transpose(value).convert("RGB"))  # upright, as an image file would be
-
-
 def identify(
     source: Source, *, array_name: str = "array", get_address: Callable[[str], str] = local_address
 ) -> Identity:
@@ -194,9 +154,11 @@ def identify(
     Raises:
         MediaError: The source does not exist or is of an unsupported type.
     """
+    if isinstance(source, FrameIterator):
+        source = source.array
     if isinstance(source, np.ndarray):
         check_frame_array(source, array_name)
-        digest = hashlib.sha256(np.ascontiguousarray(source).data).hexdigest()
+        digest = hash_frames(source)
         return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
     if isinstance(source, MemoryVideo):
         name = source.name if source.name and array_name == "array" else array_name
@@ -243,21 +205,6 @@ def get_stem(name: str) -> str:
     """Return `Path(name).stem`."""
     stem, _, suffix = name.rpartition(".")
     return stem if stem and suffix else name
-
-
-def check_frame_array(rgb: npt.NDArray[Any], name: str) -> None:
-    """Raise MediaError, with a hint at the likely mistake, unless the array is uint8 (T, H, W, 3)."""
-    has_frame_shape = rgb.ndim == 4 and rgb.shape[-1] == 3
-    if has_frame_shape and rgb.dtype == np.uint8 and len(rgb) > 0:
-        return
-    hint = ""
-    if has_frame_shape and len(rgb) > 0:
-        hint = "; convert them to values from 0 to 255, without normalization"
-    elif rgb.ndim == 4 and len(rgb) == 3:
-        hint = "; put time first: frames.swapaxes(0, 1)"
-    raise MediaError(
-        f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, found {rgb.dtype} {rgb.shape}{hint}"
-    )
 
 
 def _identify_member(location: str, member: MemberPath, get_address: Callable[[str], str]) -> Identity:

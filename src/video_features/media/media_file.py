@@ -26,13 +26,15 @@ from .video.video_track import DeinterlacedTrack, VideoFileTrack
 class MediaFile:
     """A file in any format that FFmpeg reads. Implements `MediaSource`."""
 
+    container_class = Container
+
     def __init__(
         self, file: AvInput, identity: Identity, segment: Segment | None = None, warnings: SourceWarnings | None = None
     ) -> None:
         self.identity = identity
         self.segment = segment
         self.location = identity.location
-        self.container = Container(file, identity, warnings)
+        self.container = self.container_class(file, identity, warnings)
         self.warnings = self.container.warnings
         # Streams by selector and tracks by stream index, so that equal options share a track and its decoding.
         self._video_streams: dict[str | None, Any] = {}
@@ -110,7 +112,7 @@ class MediaFile:
     ) -> Iterator[TrackSamples]:
         """Yield the passes over the file: seeking passes, one shared pass, then one for each remaining track."""
         pending = [track for track in tracks if isinstance(track, FileTrack)]
-        if not in_step:
+        if not in_step and not self.container.is_live:
             for track in pending.copy():
                 yield self._read_with_seeking(track, tracks, wants, pending)
         # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from functools import cached_property
@@ -14,6 +15,18 @@ import numpy.typing as npt
 
 from ..errors import MediaError, SettingsError
 from ..storage.locations import display_location
+
+PIPE_HEAD_BYTES = 12
+MP4_HEAD_BYTES = 4096  # enough for the header of a fragmented file
+# Formats that can be decoded from their first bytes on. Others have an index, or need checks that read them twice.
+STREAMING_SIGNATURE = re.compile(
+    rb"""\x1a\x45\xdf\xa3 | nut/ | FLV | OggS | YUV4MPEG2 | RIFF.{4}WAVE | fLaC | ID3  # the first is Matroska
+    | \x47(?!IF8) | \0\0\0?\x01(?!ftyp)  # MPEG-TS; MPEG-PS, raw H.264 and HEVC
+    | \xff[\xd8\xe0-\xff] | --  # MJPEG, MP3 and AAC; multipart MJPEG
+    | .{4}ftyp.*mvex  # fragmented MP4
+    """,
+    re.DOTALL | re.VERBOSE,
+)
 
 
 class MemoryVideo(ABC):
@@ -77,6 +90,39 @@ class DecoderVideo(MemoryVideo):
 
     def compute_sha256(self) -> str:
         return self._scan[0]
+
+
+class Pipe(MemoryVideo):
+    """A binary file that cannot seek, whose `head` has already been read."""
+
+    def __init__(self, file: Any, head: bytes) -> None:
+        self._head = head
+        self._read = getattr(file, "read1", file.read)
+
+    def read_available(self, size: int) -> bytes:
+        data, self._head = self._head[:size], self._head[size:]
+        return data or self._read(size)
+
+    def compute_sha256(self) -> str:
+        raise MediaError("a pipe that is read while it arrives has no digest")
+
+
+def convert_pipe(value: Any) -> Any:
+    """Convert a pipe to a `Pipe` if its format can be streamed, or else read all of it. Other values pass through."""
+    if not _is_binary_file(value) or (hasattr(value, "seekable") and value.seekable()):
+        return value
+    head = _read_exactly(value, PIPE_HEAD_BYTES)
+    if head[4:8] == b"ftyp":
+        head += _read_exactly(value, MP4_HEAD_BYTES)
+    return Pipe(value, head) if STREAMING_SIGNATURE.match(head) else EncodedVideo(head + value.read())
+
+
+def _read_exactly(file: Any, size: int) -> bytes:
+    """Return fewer bytes only at the end. An unbuffered file returns what it has."""
+    data = b""
+    while len(data) < size and (more := file.read(size - len(data))):
+        data += more
+    return data
 
 
 def convert_memory_video(value: Any) -> Any:

@@ -19,8 +19,9 @@ from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
 from .checks.placeholders import describe_pointer
 from .formats.npy import load_npy
-from .identity import Identity, Source, as_source, check_frame_array, identify
+from .identity import Identity, Source, identify
 from .image_folders import UNSUPPORTED_IMAGE_SUFFIXES
+from .memory_frames import FrameIterator, as_source, check_frame_array
 from .memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
 from .parsers.tiff_pages import is_tiff
 from .remote_files import InterruptibleFile, open_remote
@@ -53,6 +54,8 @@ def open_source(
     """
     source = as_source(source)
     identity = identity or identify(source, array_name=array_name)
+    if isinstance(source, FrameIterator):
+        source = source.array
     if isinstance(source, np.ndarray):
         from .formats.stills import FrameArray
 

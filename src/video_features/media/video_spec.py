@@ -14,7 +14,8 @@ import numpy as np
 from ..errors import SettingsError, short_repr
 from ..messages import Message
 from ..storage.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_location, to_stored_location
-from .identity import Source, as_source
+from .identity import Source
+from .memory_frames import as_source
 from .memory_sources import MemoryVideo
 from .timeline.segments import Segment, make_segment
 

@@ -29,6 +29,8 @@ class OutputBuffer(Protocol):
 
 
 class MemoryBuffer:
+    """Can be finished again and again, each time with the steps that follow."""
+
     def __init__(self, dtype: type[np.generic]) -> None:
         self._dtype = dtype
         self._steps: list[Array] = []
@@ -41,6 +43,7 @@ class MemoryBuffer:
         for index in range(count):
             values[index] = self._steps[index]
             self._steps[index] = values[index]  # frees the original: two copies may not fit in memory
+        del self._steps[:count]
         return values
 
 
@@ -102,6 +105,12 @@ class QuantizingBuffer:
 
     def finish(self, count: int) -> Array | Path:
         return self._buffer.finish(count)
+
+    def take_scales(self, count: int) -> Array:
+        """Remove and return the scales of the first `count` steps."""
+        scales = np.array(self.scales[:count], np.float32)
+        del self.scales[:count]
+        return scales
 
 
 class Staging:

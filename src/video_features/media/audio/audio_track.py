@@ -62,7 +62,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         self._has_timestamps = container.format not in FORMATS_WITHOUT_TIMESTAMPS and not is_ogg_flac
         self._first_byte = 0
         self._wav_end: Fraction | None = None  # from the header; FFmpeg reports the end of the file instead
-        if container.format in ("wav", "w64"):
+        if container.format in ("wav", "w64") and not container.is_live:
             with container.open_binary() as file:
                 header = WavHeader.read(file)
             self._wav_end = None if header is None else header.seconds

@@ -42,7 +42,8 @@ class DamagedFrameHandler:
             self._fallback = _decode_single_threaded(self._track, self._decoded_until)
         if self._fallback is None and isinstance(sample, Frame):
             self._decoded_until = sample.end_seconds
-            if sample.is_damaged and (self._count > 0 or not self._is_near_end(sample.seconds)):
+            can_retry = not self._track.container.is_live
+            if sample.is_damaged and can_retry and (self._count > 0 or not self._is_near_end(sample.seconds)):
                 self._fallback = _decode_single_threaded(self._track, sample.seconds)
         if self._fallback is None:
             yield from self._apply_policy(sample)

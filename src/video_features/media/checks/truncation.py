@@ -42,7 +42,7 @@ def can_prove_truncation(container: Container) -> bool:
 
 def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
     """Return True if bytes are missing at the end of a file, or if there is no check for its format."""
-    if container.format in FORMATS_WITHOUT_LENGTH:
+    if container.format in FORMATS_WITHOUT_LENGTH or container.is_live:
         return False
     if container.format in LAST_PACKET_CHECKS:
         return last_packet is None or not LAST_PACKET_CHECKS[container.format](last_packet)

@@ -232,6 +232,8 @@ class MissingFrameDetector:
     @cached_property
     def _audio_ranges(self) -> list[tuple[Fraction, Fraction]]:
         """The first and last packet time, in seconds, of each run of continuous audio. Takes a separate pass."""
+        if self._container.is_live:
+            return []
         runs: dict[Any, list[list[int]]] = {}  # {stream: [first PTS, last PTS] of each run}
         with self._container.reopen() as reopened:
             handle = reopened.handle
