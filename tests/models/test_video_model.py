@@ -71,7 +71,8 @@ def read_counts():
 
 
 def skip_without_library(format):
-    require({"hdf5": "h5py", "parquet": "pyarrow", "lance": "lance"}.get(format, "numpy"))
+    if format == "hdf5":
+        require("h5py")
 
 
 @pytest.fixture(autouse=True)

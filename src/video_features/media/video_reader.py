@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, SupportsFloat, SupportsIndex
 
 import numpy as np
@@ -103,8 +103,14 @@ class VideoReader:
         return float(start)
 
     @property
+    def end_seconds(self) -> float:
+        """The end of the last frame, or of the time range if that comes first."""
+        _, end = self._extent
+        return float(end)
+
+    @property
     def duration_seconds(self) -> float:
-        """The time from `start_seconds` to the end of the last frame, or of the time range if that comes first."""
+        """The time from `start_seconds` to `end_seconds`."""
         start, end = self._extent
         return float(end - start)
 
@@ -173,7 +179,7 @@ class VideoReader:
         """
         times = np.array([float(time) for time in seconds])
         start = min(float(self._segment.start), self.frame_seconds[0])
-        end = float(self._extent[1])
+        end = self.end_seconds
         for time in times:
             if not start - FLOAT_ERROR_SECONDS <= time < end:
                 raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
@@ -256,10 +262,11 @@ class VideoReader:
     def _decode(self, wanted: Sequence[int]) -> Generator[RGB, None, None]:
         """Yield the frames of the file with these ascending indices. Each is recognized by its presentation time."""
         track, starts = self._track, self._times.starts
+        get_start = lru_cache(starts.__getitem__)
 
         def is_wanted(start: Fraction, end: Fraction) -> bool:
-            position = bisect_left(wanted, start, key=starts.__getitem__)
-            return position < len(wanted) and starts[wanted[position]] < end
+            position = bisect_left(wanted, start, key=get_start)
+            return position < len(wanted) and get_start(wanted[position]) < end
 
         has_packet_times = self._times.keyframes is not None
         wants = is_wanted if has_packet_times and len(wanted) < len(starts) else None

@@ -240,7 +240,7 @@ class VideoPipeline:
         on_sample = partial(self._note_sample, on_progress)
         with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
             start = video.start_seconds
-            end = start + video.duration_seconds
+            end = video.end_seconds
             inputs = self._extractor.call_read(video, self._source.location)
             compute = partial(self._compute, inputs, segment, start, end)
             is_streamed = isinstance(inputs, Iterator | VideoReader)  # `compute` then needs the open video

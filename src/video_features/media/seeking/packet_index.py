@@ -114,7 +114,8 @@ class _LazyFrameStarts(Sequence[Fraction]):
     def __getitem__(self, index: int | slice) -> Fraction | list[Fraction]:
         if isinstance(index, slice):
             return [self[k] for k in range(*index.indices(len(self)))]
-        return (self._packets.pts[self._packets.display_order[index]] - self._start_ticks) * self._time_base
+        ticks = self._packets.pts[self._packets.display_order[index]] - self._start_ticks
+        return Fraction(ticks * self._time_base.numerator, self._time_base.denominator)  # faster than a product
 
 
 def read_frame_times(track: VideoFileTrack) -> FrameTimes:
