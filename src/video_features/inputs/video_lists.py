@@ -46,6 +46,7 @@ from ..storage.locations import (
     split_location,
 )
 from ..storage.text_files import open_as_text
+from .ignored_columns import IgnoredColumnCheck
 from .tables.boris import BorisConverter
 from .tables.cells import (
     TableRow,
@@ -157,8 +158,15 @@ def iter_list(
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
     reader = _ListReader(name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns))
-    for entry in _read_entries(name, reader, where):
-        yield entry.video if uses_columns is False else _with_columns(entry)
+    entries = _read_entries(name, reader, where)
+    yield from _without_columns(entries) if uses_columns is False else map(_with_columns, entries)
+
+
+def _without_columns(entries: Iterable[_Entry]) -> Iterator[Video]:
+    check = IgnoredColumnCheck()
+    for entry in entries:
+        check.add(entry.video, entry.get_other_cells())
+        yield entry.video
 
 
 def _with_columns(entry: _Entry) -> Video:

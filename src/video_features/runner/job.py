@@ -26,6 +26,7 @@ from ..extraction import Extractor
 from ..extraction.extractor import has_local_weights
 from ..extraction.stream import list_outputs
 from ..inputs.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
+from ..inputs.ignored_columns import IgnoredColumnCheck
 from ..inputs.similar_files import FileSuggester
 from ..inputs.video_lists import check_distinct_rows
 from ..inputs.videos import (
@@ -74,6 +75,7 @@ from ..storage.member_paths import get_holding_file
 from ..storage.write_guard import warn_if_named_like_a_file
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
+from .color_notice import ColorNotice
 from .dropped_tails import DroppedTails
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
@@ -236,6 +238,7 @@ class Job:
         packer = create_background_packer(self._decider.sink, self._decider.provenance.values(), run.claim_seconds)
         has_saved_settings = write_error is not None
         tails = DroppedTails()
+        colors = ColorNotice(self._request)
         with ExitStack() as stack:
             if self.root is not None:
                 stack.callback(open_catalog(self.root).save)
@@ -251,6 +254,7 @@ class Job:
                 if packer is not None:
                     packer.add(outcome)
                 tails.add(outcome)
+                colors.add(outcome)
                 yield outcome
             if packer is not None:
                 packer.finish()
@@ -430,6 +434,11 @@ def collect_request_videos(request: Request, folders: Sequence[Location]) -> lis
     inputs = request.videos
     if request.uses_columns:
         inputs = check_distinct_rows(iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive))
+    elif isinstance(inputs, list):  # as from `read_list`
+        check = IgnoredColumnCheck()
+        for video in inputs:
+            if isinstance(video, Video):
+                check.add(video, video.columns)
     videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
     if run.prune:
         check_folders_have_videos(folders, videos)

@@ -44,6 +44,7 @@ class Request:
         list_file: The file that `videos` was read from, if any.
         feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}, and each
             `CustomFeature`.
+        given_settings: The names that the user, a config or the recipe has set, such as `clip.batch_size`.
     """
 
     features: dict[str, FeatureSettings]
@@ -52,6 +53,7 @@ class Request:
     recipe: Recipe | None = None
     list_file: str | None = None
     feature_by_name: dict[str, str] = field(default_factory=dict)
+    given_settings: frozenset[str] = field(default=frozenset(), compare=False)
 
     @classmethod
     def from_settings(
@@ -87,7 +89,7 @@ class Request:
             for name, (feature, _) in selections.items()
             if name != feature or isinstance(feature, CustomFeature)
         }
-        request = cls(by_name, run, videos, recipe, feature_by_name=feature_by_name)
+        request = cls(by_name, run, videos, recipe, feature_by_name=feature_by_name, given_settings=frozenset(settings))
         request._check_distinct_models()
         return request
 

@@ -411,13 +411,16 @@ class VideoInProgress:
     def _write(self, name: str) -> Outcome:
         """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
         feature = self._decider.provenance[name].feature
-        result = self.pipelines[name].finish()
+        pipeline = self.pipelines[name]
+        result = pipeline.finish()
         if isinstance(result, Features):
             try:
                 with timed("writing"):
                     written = self._decider.sink.write(self.task.name, self._with_identity(result), self.staging[name])
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
-                return replace(done, extractor_name=name, dropped_share=self.pipelines[name].dropped_share)
+                if isinstance(pipeline, FeaturePipeline):  # only tracks of video files have this attribute
+                    done = replace(done, ignored_color_matrix=getattr(pipeline.sampler.track, "ignored_matrix", ""))
+                return replace(done, extractor_name=name, dropped_share=pipeline.dropped_share)
             except OutputError as error:
                 result = error
         self.has_device_failed |= is_device_failure(result)

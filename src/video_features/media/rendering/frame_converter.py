@@ -22,8 +22,8 @@ from ..container import Container
 from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
-from .frame_filters import BT601, Cropper, Scaler, create_scaler
-from .renderer import ColorTags, Renderer
+from .frame_filters import BT601, COLOR_MATRICES, Cropper, Scaler, create_scaler
+from .renderer import TRANSFER_NAMES, ColorTags, Renderer
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -73,6 +73,15 @@ class FrameConverter:
             )
         else:
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))
+
+    def find_ignored_matrix(self, stream: Any) -> str:
+        """Return the color matrix that an SDR stream declares if BT.601 is used instead, or else an empty string."""
+        format = stream.codec_context.format
+        has_chroma = format is not None and not format.is_rgb and len(format.components) >= 3
+        is_followed = self._scaler is not None and self._scaler.is_tagged
+        if not has_chroma or is_followed or self._stream_tags.transfer in TRANSFER_NAMES:
+            return ""
+        return COLOR_MATRICES.get(int(stream.codec_context.colorspace), "")
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
         """Return deferred conversions, which any thread may run: to RGB, to YUV planes for a GPU, or none at all."""

@@ -103,7 +103,7 @@ class Scaler:
         self._aspect = aspect
         self._shorter_side = shorter_side
         self._through_jpeg = through_jpeg
-        self._is_tagged = is_tagged or (shorter_side is not None and not through_jpeg)
+        self.is_tagged = is_tagged or (shorter_side is not None and not through_jpeg)
         self._location = location
         self._graphs: deque[tuple[tuple[object, ...], Graph]] = deque()  # a pool of idle graphs
 
@@ -112,7 +112,7 @@ class Scaler:
         return self._aspect != 1 or self._shorter_side is not None
 
     def get_color_matrix(self, decoded: VideoFrame) -> str:
-        return COLOR_MATRICES.get(int(decoded.colorspace), BT601) if self._is_tagged else BT601
+        return COLOR_MATRICES.get(int(decoded.colorspace), BT601) if self.is_tagged else BT601
 
     def to_rgb(
         self, decoded: VideoFrame, *, is_transposed: bool, format: str = "rgb24", is_hdr: bool = False

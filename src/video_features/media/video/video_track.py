@@ -45,6 +45,7 @@ class VideoFileTrack(VideoTrackMetadata):
         seconds_per_tick = self._time_base or 1 / self.fps
         self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps)  # turns timestamps into seconds
         self._converter = FrameConverter(container, stream, options)
+        self.ignored_matrix = self._converter.find_ignored_matrix(stream)
         # The latest frame and its start. It is held back because its end is the start of the next one.
         self._pending: tuple[VideoFrame, Fraction] | None = None
         self._packet_count = 0

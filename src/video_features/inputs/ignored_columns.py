@@ -1,0 +1,39 @@
+"""The warning about rows that differ only in columns which no model reads, such as the boxes of two animals."""
+
+from __future__ import annotations
+
+import logging
+from collections import OrderedDict
+from collections.abc import Mapping
+from typing import Any
+
+from ..media.video_spec import Video
+from ..messages import Hint, to_message
+
+log = logging.getLogger(__name__)
+
+MAX_REMEMBERED_ROWS = 10_000  # a streamed list may have millions
+
+
+class IgnoredColumnCheck:
+    """Warns once if rows with the same video and time range have different cells, apart from their `id`."""
+
+    def __init__(self) -> None:
+        self._rows: OrderedDict[object, Mapping[str, Any]] = OrderedDict()
+        self._has_warned = False
+
+    def add(self, video: Video, cells: Mapping[str, Any] | None) -> None:
+        if self._has_warned or not cells or video.is_in_memory:
+            return
+        first = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)
+        if len(self._rows) > MAX_REMEMBERED_ROWS:
+            self._rows.popitem(last=False)
+        if first is cells:
+            return
+        # As text, since a cell may be NaN or an array.
+        different = [name for name in cells if name != "id" and str(cells[name]) != str(first.get(name))]
+        if different:
+            self._has_warned = True
+            cause = f"{video.location}: rows differ only in ignored columns ({', '.join(different)})"
+            hints = [Hint("{box} selects one region for all rows, and a VideoModel can read each row's columns")]
+            log.warning(to_message(f"{cause}, so they get the same features", hints=hints))
