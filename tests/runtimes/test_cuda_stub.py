@@ -22,6 +22,7 @@ from torch import nn
 from support import cuda_stub
 from support.cuda_stub import Counters, get_own_counters
 from support.media_files import write_video
+from video_features import load
 from video_features._utils.process import mark_as_own_process
 from video_features.extraction import WithHead
 from video_features.runtimes.base import ModelSpec, Placement
@@ -240,6 +241,15 @@ def test_channels_last_is_only_for_tensor_cores() -> None:
     for precision, tf32, expected in [("fp32", False, False), ("fp32", True, True), ("bf16", False, True)]:
         runtime = TorchRuntime(nn.Conv2d(3, 4, 3), Placement(GPU, precision=precision, tf32=tf32))
         assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
+
+
+@on_stub()
+def test_module_may_keep_a_plain_tensor_on_the_gpu() -> None:
+    model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+    model.mean = torch.ones(3).cuda()
+    model.register_forward_hook(lambda module, inputs, colors: colors.cuda() - module.mean)
+    features = load(model, device="cuda").extract(np.zeros((2, 8, 8, 3), np.uint8), source_fps=1)
+    assert features.embeddings.shape == (2, 3)
 
 
 @on_stub()

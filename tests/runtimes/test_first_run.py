@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import threading
 
 import numpy as np
 import pytest
@@ -63,6 +64,35 @@ def test_batch_that_was_sized_for_pytorch_is_split():
     features, _ = runner(list(batch.numpy()), 9)
     assert features.tolist() == batch.relu().tolist()
     assert len(list(cache_folder().rglob("*.xml"))) == 1, "the last part is padded, and needs no second conversion"
+
+
+class Difference(nn.Module):
+    def encode(self, items):
+        return 2 * items, -items
+
+    def forward(self, encodings):
+        return encodings[0] - encodings[1], None
+
+
+@pytest.mark.parametrize("succeeds", [True, False])
+def test_pytorch_stands_in_until_a_conversion_has_ended(succeeds, caplog):
+    spec, has_ended = ModelSpec("difference", Difference, "difference"), threading.Event()
+    runner = ModelRunner(spec, Placement(CPU))
+    runner.defer_conversions(lambda method, batch: has_ended)
+    items = [np.array([1, 2], np.float32)]
+    encodings, _ = runner.encode(items)
+    assert runner.runtime.name.startswith("torch")
+    if succeeds:
+        other = ModelRunner(spec, Placement(CPU))
+        other(other.encode(items)[0])
+    has_ended.set()
+
+    def has_settled():
+        runner.encode(items)
+        return runner.runtime.name.startswith("openvino") if succeeds else "stays in PyTorch" in caplog.text
+
+    wait_until(has_settled)
+    assert runner(encodings)[0].tolist() == [[3, 6]]
 
 
 @pytest.mark.slow
