@@ -14,6 +14,7 @@ nav:
       - Coming from v-iashin/video_features: migration.md
   - Guides:
       - Use the features: results.md
+      - Live streams and services: streaming.md
       - Many videos and clusters: runs.md
       - Keep an index up to date: updating.md
       - Troubleshooting: troubleshooting.md

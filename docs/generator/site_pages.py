@@ -16,7 +16,7 @@ from video_features.models import registry
 
 ROOT = Path(__file__).parents[2]
 # Classes of which only some members are public.
-MEMBERS = {"Extractor": ["extract"], "Run": ["run"], "Video": ["location"]}
+MEMBERS = {"Extractor": ["extract", "iter_extract"], "Run": ["run"], "Video": ["location"]}
 # Files in the repository root, and their names on the site.
 ROOT_PAGES = {
     "README.md": "index.md",
