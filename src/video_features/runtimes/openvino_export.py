@@ -64,7 +64,8 @@ def _compute_resize_matrix(images: Tensor, axis: int, options: dict[str, Any]) -
     length = images.shape[axis]
     name, same_width = ("scale_factor", 1.0) if options["size"] is None else ("size", length)
     height = options[name][axis] if isinstance(options[name], Sequence) else options[name]
-    resized: Tensor = nn.functional.interpolate(torch.eye(length)[None, None], **options | {name: (height, same_width)})
+    options = {**options, name: (height, same_width)}
+    resized: Tensor = nn.functional.interpolate(torch.eye(length)[None, None], **options)
     return resized[0, 0].numpy()
 
 
