@@ -12,11 +12,14 @@ import venv
 import zipfile
 from email.message import Message
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
+from packaging.requirements import Requirement
 
 from video_features import __version__
+from video_features.errors import NEWEST_PYTHONS, missing_extra_message
 from video_features.models import registry
 
 pytestmark = pytest.mark.slow
@@ -123,3 +126,13 @@ def test_the_wheel_extracts(programs: Path, bikes: Path, tmp_path: Path) -> None
     (saved,) = tmp_path.rglob("bikes_timm.npy")
     features = np.load(saved)
     assert features.shape == (4, 1280) and features.dtype == np.float32 and features.std() > 0
+
+
+@pytest.mark.parametrize("library", NEWEST_PYTHONS)
+def test_error_names_the_newest_python_that_installs_a_library(metadata: Message, library: str) -> None:
+    requirements = [Requirement(text) for text in metadata.get_all("Requires-Dist")]
+    markers = [requirement.marker for requirement in requirements if requirement.name == library]
+    for minor in range(10, 16):
+        is_installed = any(marker.evaluate({"python_version": f"3.{minor}", "extra": "dev"}) for marker in markers)
+        with mock.patch.object(sys, "version_info", (3, minor, 0)):
+            assert ("only up to Python 3." in missing_extra_message("it", "dev", library)) != is_installed

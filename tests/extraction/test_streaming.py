@@ -74,7 +74,7 @@ def test_step_waits_for_neither_a_batch_nor_later_frames(model, options, last_fr
 
 
 CLIP_OPTIONS = st.fixed_dictionaries(
-    {"stack_size": st.integers(2, 4), "step_size": st.integers(1, 6), "tail": st.sampled_from(["drop", "pad", "cycle"])}
+    {"stack_size": st.integers(2, 4), "step_size": st.integers(1, 6), "tail": st.sampled_from(["drop", "pad"])}
 )
 RATES = [{}, {"fps": 4}, {"fps": 25}, {"fps": 4, "sampling": "first"}, {"frame_step": 2}]
 

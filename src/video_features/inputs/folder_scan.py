@@ -11,7 +11,6 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, escape_unprintable, pluralize
-from ..media.archives.base import SMALL_BUFFER_BYTES
 from ..media.file_kinds import ANIMATION_SUFFIXES, COMPRESSION_SUFFIXES, IGNORED_SUFFIXES, FileKind
 from ..media.formats.npy import has_frames
 from ..media.image_folders import (
@@ -27,6 +26,7 @@ from ..media.image_folders import (
 from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..messages import Hint, Message, to_message
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
+from ..storage.base import SMALL_BUFFER_BYTES
 from ..storage.locations import Location, absolute_path, is_system_file
 from ..storage.member_paths import has_archive_suffix, is_archive, without_later_parts
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob

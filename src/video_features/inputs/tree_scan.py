@@ -12,10 +12,10 @@ from typing import IO
 
 from ..errors import MediaError, escape_unprintable, pluralize
 from ..media.archives.archive import open_archive
-from ..media.archives.base import SMALL_BUFFER_BYTES
 from ..media.file_kinds import ANIMATION_SUFFIXES, SHARED_SUFFIXES, FileKind, classify_file
 from ..media.source_paths import source_exists
 from ..messages import AnyHint, Hint, Message, name_choices
+from ..storage.base import SMALL_BUFFER_BYTES
 from ..storage.locations import Location, display_location, is_remote
 from ..storage.member_paths import PART_NAME, is_archive, split_member_path, strip_archive_suffix, suggest_unpacking
 from .skip_rules import TEXT_FILES, PathT, SkippedEntries

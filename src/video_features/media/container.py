@@ -17,6 +17,7 @@ import av.logging
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError
+from ..storage.base import SMALL_BUFFER_BYTES
 from .archives.packed_video import SubfileUrl
 from .audio.channel_layouts import detach_custom_layouts
 from .identity import Identity
@@ -176,7 +177,7 @@ def to_binary_file(file: AvInput) -> IO[bytes]:
     if isinstance(file, SubfileUrl):
         return file.file.open()
     if isinstance(file, str):
-        return Path(file.removeprefix("file:")).open("rb")
+        return Path(file.removeprefix("file:")).open("rb", SMALL_BUFFER_BYTES)
     file.seek(0)
     return file
 

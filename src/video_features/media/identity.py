@@ -19,6 +19,7 @@ import numpy.typing as npt
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError
+from ..storage.base import SMALL_BUFFER_BYTES
 from ..storage.locations import (
     EMPTY_PATH_MESSAGE,
     LIVE_STREAM_MESSAGE,
@@ -36,7 +37,6 @@ from ..storage.locations import (
 )
 from ..storage.member_paths import MemberPath, join_member_path, split_member_path, strip_archive_suffix
 from .archives.archive import open_archive
-from .archives.base import SMALL_BUFFER_BYTES
 from .archives.packed_video import PackedVideo
 from .formats.npy import NPY_SUFFIX
 from .image_folders import is_series_path, list_images

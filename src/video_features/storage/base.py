@@ -25,6 +25,8 @@ PACKING_LOCK_NAME = "packing"  # names the claim and the temporary files of the 
 T = TypeVar("T")
 Item = TypeVar("Item")
 
+SMALL_BUFFER_BYTES = 8192  # for headers and samples; since Python 3.14, the default is 128 KiB
+
 
 @dataclass(frozen=True)
 class FileStat:

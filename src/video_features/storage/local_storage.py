@@ -16,7 +16,7 @@ from typing import IO
 
 from ..errors import OutputError, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
-from .base import FileStat, Storage
+from .base import SMALL_BUFFER_BYTES, FileStat, Storage
 from .file_lock import brief_lock
 from .file_versions import is_racy
 from .locations import absolute_path
@@ -106,7 +106,7 @@ class LocalStorage(Storage):
             return file.read(-1 if end is None else end)
 
     def open(self, name: str) -> IO[bytes]:
-        return open(self._join(name), "rb")  # noqa: PTH123
+        return open(self._join(name), "rb", SMALL_BUFFER_BYTES)  # noqa: PTH123
 
     def temporary_path(self, name: str) -> Path:
         return temporary_path(self._root / name)

@@ -14,7 +14,6 @@ from ..file_kinds import FileKind
 
 MAX_MEMBER_BYTES = 64 << 30
 MAX_MEMBERS = 10_000_000
-SMALL_BUFFER_BYTES = 8192  # for headers and samples; since Python 3.14, the default is 128 KiB
 BROKEN_LINK = "a link whose target is not in the archive"
 
 

@@ -19,7 +19,7 @@ def describe_pointer(head: bytes) -> str:
 def describe_pointer_file(path: Readable) -> str:
     """Like `describe_pointer`, for a file that could not be decoded."""
     try:
-        with path.open("rb") as file:
+        with path.open("rb", buffering=0) as file:
             return describe_pointer(file.read(max(map(len, POINTERS))))
     except OSError:  # the caller reports its own error
         return ""
