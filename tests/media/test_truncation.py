@@ -7,6 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import av
 import numpy as np
 import pytest
 
@@ -137,6 +138,17 @@ def test_less_than_a_second_may_not_be_missing(tmp_path: Path, name: str) -> Non
     path.write_bytes(path.read_bytes()[: path.stat().st_size * 3 // 4])
     with pytest.raises(MediaError, match=r"truncated|decod"):
         seconds_of(path)
+
+
+def test_half_of_a_fragmented_mp4_has_a_warning(tmp_path: Path) -> None:
+    options = {"movflags": "empty_moov", "frag_duration": "400000"}  # ten frames each
+    path = write_video(tmp_path / "v.mp4", [*gray_frames(25)] * SECONDS, codec="mpeg4", options=options)
+    assert seconds_of(path) == (SECONDS, ())
+    with av.open(str(path)) as container:
+        positions = [packet.pos for packet in container.demux()]
+    path.write_bytes(path.read_bytes()[: positions[48]])
+    seconds, warnings = seconds_of(path)
+    assert seconds == 48 / 25 and "the file is truncated: the video ends at 1.92 s" in warnings
 
 
 def test_features_have_the_warnings_of_their_own_call(tmp_path: Path, installed_families: None) -> None:

@@ -74,10 +74,12 @@ def test_reports_are_those_of_the_commands(tmp_path: Path) -> None:
     assert "<td>" in html and "<img" not in html
 
 
-def test_status_and_clips_are_lists_that_print_reports(tmp_path: Path, installed_families: None) -> None:
+def test_status_plan_and_clips_print_reports(tmp_path: Path, installed_families: None) -> None:
     video = write_video(tmp_path / "a.mp4", [np.zeros((48, 64, 3), np.uint8)] * 25)
     vf.extract(video, "colour", device="cpu", output=tmp_path / "out").run()
     assert repr(vf.status(tmp_path / "out")) == print_command("status", tmp_path / "out")
+    (plan,) = vf.plan(video, "colour")
+    assert repr(plan) == f"{video}: 1.00 s at 25 fps\n  colour: 25 frames → 25 time steps, (25, 5)"
     clips = vf.cut([vf.SegmentRow(str(video), 0, 0.4)], output=tmp_path / "clips")
     assert repr(clips) == f"done: {clips[0].file} (0.4 s, 10 frames)\n1 done, 0 skipped, 0 failed"
     assert type(pickle.loads(pickle.dumps(clips))) is list

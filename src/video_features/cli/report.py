@@ -16,10 +16,11 @@ from .._utils.hints import render
 from .._utils.logs import is_verbose
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
-from ..errors import VideoFeaturesError, escape_unprintable, failure_category, pluralize
+from ..errors import VideoFeaturesError, escape_unprintable, failure_category
 from ..inputs.similar_files import FileSuggester
 from ..messages import to_message
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
+from ..results.selectors import format_output_title
 from ..runner.request import Request
 from ..runner.run_counter import RunCounter, describe_changes, format_duration
 from ..storage.locations import display_location
@@ -170,7 +171,8 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
     if outcome.features is None or outcome.features.predictions is None:
         return
     for key, steps in outcome.features.predictions.items():
-        title = f"{escape_unprintable(outcome.location)}  {_output_name(outcome.extractor_name, outcome.feature, key)}"
+        output = format_output_title(outcome.extractor_name, outcome.feature, key)
+        title = f"{escape_unprintable(outcome.location)}  {output}"
         if with_logits:
             tables = [
                 f"{title}  {step.start_seconds:.2f}–{step.end_seconds:.2f} s\n{step.as_table()}\n" for step in steps
@@ -226,7 +228,7 @@ def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
     name, feature = outcome.extractor_name, outcome.feature
     outputs = []
     for key, shape in outcome.features.shapes.items():
-        title = key if name == feature else _output_name(name, feature, key)
+        title = key if name == feature else format_output_title(name, feature, key)
         outputs.append(f"{title} {shape}")
     shapes = ", ".join(outputs)
     previews = (path for path in outcome.files if str(path).endswith(".mp4"))
@@ -246,26 +248,10 @@ def _format_speed(outcome: Outcome) -> str:
 
 
 def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
-    if plan.frames or plan.sound_seconds or plan.shapes:
-        length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
-        rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
-        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
-        click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}{change}")
-    about = "about " if plan.is_estimate else ""
-    for name, shapes in plan.shapes.items():
-        frames = plan.frames.get(name)
-        if not shapes:
-            click.echo(f"  {name}: its own code chooses the frames and shapes")
-        for key, shape in shapes.items():
-            source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
-            title = _output_name(name, request.get_feature(name), key)
-            steps = pluralize(shape[0], "time step")
-            click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
-        if with_actions and name not in plan.reasons:
-            click.echo(escape_unprintable(f"    would {plan.actions[name]}: {render(plan.explanations[name])}"))
-    for path, arrays in plan.files.items():
-        contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
-        click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")
+    from ..runner.dry_run import describe_plan
+
+    for line in describe_plan(plan, request.get_feature, with_actions=with_actions):
+        click.echo(line)
     for name, reason in plan.not_applicable.items():
         _print_problem(NOT_APPLICABLE, name, reason)
 
@@ -273,8 +259,3 @@ def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
 def _print_problem(status: str, name: str, reason: str) -> None:
     line = escape_unprintable(f"{status}: {name}: {render(reason)}")
     click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
-
-
-def _output_name(name: str, feature: str, key: str) -> str:
-    """Return the extractor's name, plus the key if the feature has several outputs: `clip`, or `i3d rgb`."""
-    return escape_unprintable(name if key == feature else f"{name} {key}")

@@ -33,6 +33,7 @@ TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 MAX_MISSING_SECONDS = 1
 # This much may be undecodable at either end of a stream, because recordings are cut mid-packet.
 MAX_LOST_SECONDS = Fraction(1, 4)
+END_ROUNDING_SECONDS = Fraction(1, 40)  # an intact stream may end this early: less than a frame, or one AAC packet
 MAX_INDEX_MISMATCH_SAMPLES = 2  # an MP4 index that is this close to the header confirms it
 BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal in these, so that much is tolerated anywhere
 
@@ -201,7 +202,11 @@ class FileTrack(Generic[S]):
         if declared is None:  # use the end of the container, which any of its streams may reach
             declared = self.container.end_seconds
             end = max(end, file_end)
-        if declared is None or self.is_end_estimated or end + MAX_LOST_SECONDS >= declared:
+        if declared is None or self.is_end_estimated or end + END_ROUNDING_SECONDS >= declared:
+            return
+        if end + MAX_LOST_SECONDS >= declared:
+            if self.lacks_bytes():  # a fragmented file declares only the fragments that it has, so more may be lost
+                self.container.warnings.add(f"the file is truncated: the {self.kind} ends at {float(end):.2f} s")
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
         if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):

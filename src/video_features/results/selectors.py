@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 
 from .._utils.model_catalog import WELL_KNOWN
+from ..errors import escape_unprintable
 
 MULTI_ARCHITECTURE_FEATURES = {entry.feature for entry in WELL_KNOWN.values()}
 
@@ -38,3 +39,8 @@ def suggest_selector(feature: str, model: str) -> str:
 def format_model_title(name: str, model: str) -> str:
     """Return an extractor's name followed by its model, unless the name is the model: `siglip google/siglip-…`."""
     return name if name.endswith(model) else f"{name} {model}"
+
+
+def format_output_title(name: str, feature: str, key: str) -> str:
+    """Return the extractor's name, plus the key if the feature has several outputs: `clip`, or `i3d rgb`."""
+    return escape_unprintable(name if key == feature else f"{name} {key}")

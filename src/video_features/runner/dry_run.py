@@ -8,9 +8,18 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Any
 
-from .._utils.hints import make_plain
+from .._utils.hints import make_plain, render
 from .._utils.logs import log_and_ignore, log_traceback
-from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, WeightsError, failure_reason
+from ..errors import (
+    MediaError,
+    NotApplicableError,
+    OutputError,
+    SettingsError,
+    WeightsError,
+    escape_unprintable,
+    failure_reason,
+    pluralize,
+)
 from ..extraction import Extractor, Stream
 from ..extraction.sampling.base import Sampler
 from ..extraction.sampling.visual_sampler import VisualSampler
@@ -22,6 +31,7 @@ from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
+from ..results.selectors import format_output_title
 from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
@@ -81,6 +91,36 @@ class Plan:
     change: Change = ""
     actions: dict[str, str] = field(default_factory=dict)
     explanations: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        lines = list(describe_plan(self, lambda feature: feature, with_actions=False))
+        for status, reasons in (("not applicable", self.not_applicable), ("would fail", self.reasons)):
+            lines += [escape_unprintable(f"{status}: {name}: {reason}") for name, reason in reasons.items()]
+        return "\n".join(lines)
+
+
+def describe_plan(plan: Plan, get_feature: Callable[[str], str], *, with_actions: bool) -> Iterator[str]:
+    """Yield the lines about a video and its outputs. `get_feature` takes a key of the plan's dicts."""
+    if plan.frames or plan.sound_seconds or plan.shapes:
+        length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
+        rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
+        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
+        yield f"{escape_unprintable(plan.location)}: {length}{rate}{change}"
+    about = "about " if plan.is_estimate else ""
+    for name, shapes in plan.shapes.items():
+        frames = plan.frames.get(name)
+        if not shapes:
+            yield f"  {name}: its own code chooses the frames and shapes"
+        for key, shape in shapes.items():
+            source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
+            title = format_output_title(name, get_feature(name), key)
+            steps = pluralize(shape[0], "time step")
+            yield f"  {title}: {about}{source} → {about}{steps}, {shape}"
+        if with_actions and name not in plan.reasons:
+            yield escape_unprintable(f"    would {plan.actions[name]}: {render(plan.explanations[name])}")
+    for path, arrays in plan.files.items():
+        contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
+        yield f"  → {escape_unprintable(path)}: {', '.join(contents)}"
 
 
 class AliasedDict(dict[str, Any]):
