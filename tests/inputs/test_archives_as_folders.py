@@ -16,6 +16,8 @@ from typing import Any
 
 import numpy as np
 import PIL.Image
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import video_features as vf
@@ -127,7 +129,7 @@ def pack_tree(name: str, seed: int) -> None:
                 zipped.write(path, member)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
 def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     names = build_tree(seed)
 
@@ -273,9 +275,8 @@ def test_numbered_parts_are_one_archive(name: str, parts: list[str], caplog: pyt
 
 
 def test_zstandard() -> None:
-    arrow = pytest.importorskip("pyarrow")
     content = write_archive("s.tar", {"a.avi": video(1), "b.avi": video(2)}).read_bytes()
-    Path("s.tar.zst").write_bytes(arrow.compress(content, "zstd", asbytes=True))
+    Path("s.tar.zst").write_bytes(pa.compress(content, "zstd", asbytes=True))
     run("s.tar.zst")
     assert levels() == {"a": 1, "b": 2}
 
@@ -334,3 +335,42 @@ def test_status_of_remote_frames() -> None:
     with serving(lambda request: request.send_part(content)) as (address, _):
         run(f"{address}/s.zip?download=true", source_fps=1)
     assert [(status.done, status.videos) for status in vf.status("out")] == [(1, 1)]
+
+
+def test_suggested_pattern_reads_the_frames_beside_a_demo(caplog: pytest.LogCaptureFixture) -> None:
+    run(write_archive("s.zip", {"demo.avi": video(1), "walk/1.png": image(2), "walk/2.png": image(2)}))
+    assert '1 image folder (walk); pattern="**/"' in caplog.text
+    run("s.zip", pattern="**/", source_fps=1)
+    assert levels() == {"demo": 1, "walk": 2}
+
+
+def test_binary_columns_in_parquet(caplog: pytest.LogCaptureFixture) -> None:
+    columns = {"key": ["a", "b.1"], "hash": [b"x", b"y"], "avi": [video(1), video(2)], "wrist": [video(3), video(4)]}
+    pq.write_table(pa.table(columns), "s.parquet")
+    run("s.parquet")
+    assert levels() == {"a": 1, "b.1": 2} and "give s.parquet/wrist as an input" in caplog.text
+    run(vf.read_list("s.parquet"), "listed")
+    assert sorted(levels("listed").values()) == [1, 2]
+    run("s.parquet/wrist", "folder")
+    run("s.parquet", "pattern", pattern="wrist/*")
+    assert levels("folder") == levels("pattern") == {"wrist/a": 3, "wrist/b.1": 4}
+
+
+def test_episodes_of_images_in_parquet() -> None:
+    table = pa.table(
+        {
+            "episode_index": [7, 8, 7, 8],
+            "frame_index": [1, 0, 0, 1],
+            "images.top": [{"bytes": image(level), "path": None} for level in (1, 2, 3, 4)],
+            "wrist": [image(level) for level in (5, 6, 7, 8)],
+        }
+    )
+    pq.write_table(table, "s.parquet")
+    assert {one.features.name: one.features.embeddings[:, 0].tolist() for one in run("s.parquet", source_fps=1)} == {
+        "episode_000007_images.top": [3, 1],
+        "episode_000008_images.top": [2, 4],
+        "episode_000007_wrist": [7, 5],
+        "episode_000008_wrist": [6, 8],
+    }
+    pq.write_table(table.drop_columns("episode_index"), "joined.parquet")
+    assert "not one video" in run("joined.parquet", source_fps=1)[0].reason

@@ -25,6 +25,8 @@ def write_images(folder: Path, names: Iterable[str]) -> None:
         "%d.color.jpg %d.depth.png",
         "cam1_%d.png cam2_%d.png",
         "%03d.jpg %03d.png",
+        "000007.%03d.jpg 000008.%03d.jpg",
+        "1a7.frame_%d.jpg 2a9.frame_%d.jpg",
         "01_%04d.png 02_%04d.png",
         "cam1.%03d.png cam2.%03d.png",
         "2024-05-01_01_%04d.png 2024-05-01_02_%04d.png",

@@ -24,7 +24,7 @@ from ..media.file_kinds import FileKind, classify_file
 from ..media.image_folders import PREVIEW_SUFFIXES
 from ..media.source_paths import source_exists
 from ..media.video_spec import Video
-from ..messages import Hint, Message, either, to_message
+from ..messages import Hint, Message, to_message
 from ..storage.locations import URL_PREFIX, display_location, is_absolute_anywhere, is_system_file
 from ..storage.member_paths import (
     MemberPath,
@@ -143,12 +143,11 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
         yield Video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
         return
     archive, (location, _) = opened
-    selects_archives = pattern is None or Glob(PurePosixPath(pattern).name).matches(PurePosixPath(Path(location).name))
-    selector = None if selects_archives or has_archive_suffix(str(pattern)) else Glob(pattern, recursive=True)
-    scan = _MemberScan(archive, location, selector)
     displayed = escape_unprintable(display_location(location))
     has_videos = False
     try:
+        selector = _get_member_selector(pattern, archive)
+        scan = _MemberScan(archive, location, selector)
         for path in scan.iter_paths():
             has_videos = True
             yield Video(path, columns=video.columns)
@@ -164,6 +163,16 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
         yield Video(location)
     elif selector is None and not has_videos and warns and not scan.has_nested_archives:
         log.warning("%s: skipped, because the archive has no videos", displayed)
+
+
+def _get_member_selector(pattern: str | None, archive: Archive) -> Glob | None:
+    """Return the pattern for the members, or None if it is meant for the archive itself."""
+    if pattern is None or has_archive_suffix(pattern):
+        return None
+    selector = Glob(pattern, recursive=True)
+    if not selector.matches(PurePosixPath(Path(display_location(archive.file.location)).as_posix())):
+        return selector
+    return Glob("**/") if selector.is_for_folders and any(archive.frame_folders) else None
 
 
 def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iterator[Video]:
@@ -329,7 +338,7 @@ def warn_skipped_columns(location: str, members: Sequence[Member]) -> None:
     columns = list(dict.fromkeys(posixpath.dirname(member.name) for member in members))
     displayed = display_location(location)
     text = f"{displayed}: skipped {pluralize(len(members), 'video')} in further columns ({', '.join(columns)})"
-    hint = either(f"give {displayed}/{columns[0]} as an input", Hint("{pattern}", pattern=f"{columns[0]}/*"))
+    hint = f"give {displayed}/{columns[0]} as an input"
     log.warning(to_message(escape_unprintable(text), hints=[hint]))
 
 

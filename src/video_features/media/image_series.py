@@ -14,6 +14,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
+SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
 MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
 MAX_COMPARED_SERIES = 100
 # A short number within one of these is a day, an hour or a second, and not a camera.
@@ -46,6 +47,8 @@ def compile_template(template: str) -> re.Pattern[str]:
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
     """Return the templates of the series that run side by side, longest first, or [] if the images are one video."""
+    if samples := _find_samples(names):
+        return samples
     series = [one for one in _iter_series(names) if len(one.numbers) > 1]
     if sum(len(one.numbers) for one in series) < len(names) / 2:  # names such as hashes form a few series by chance
         return []
@@ -55,6 +58,28 @@ def find_overlapping_series(names: Sequence[str]) -> list[str]:
         if _overlap(longer, shorter):
             templates += [longer.template, shorter.template]
     return list(dict.fromkeys(templates))
+
+
+def _find_samples(names: Sequence[str]) -> list[str]:
+    """Return a template for each of several WebDataset samples. Unlike times, their numbers count from 0 or 1."""
+    numbers = defaultdict[tuple[str, str], list[str]](list)
+    for match in filter(None, map(SAMPLE_FRAME.fullmatch, names)):
+        numbers[match["prefix"], match["suffix"]].append(match["number"])
+    templates = []
+    for (prefix, suffix), digits in sorted(numbers.items()):
+        first, last = min(map(int, digits)), max(map(int, digits))
+        width = min(map(len, digits))
+        is_counted = first <= 1 and last - first + 1 == len(digits)
+        has_all_decimals = len(digits) == 10**width and prefix.endswith(".")  # 1.0 to 1.9, at 10 fps
+        if not is_counted or has_all_decimals:
+            return []
+        if len(digits) > 1:
+            templates.append(_format_template(prefix, width, suffix))
+    return templates if len(templates) > 1 else []
+
+
+def _format_template(prefix: str, width: int, suffix: str) -> str:
+    return f"{prefix}%0{width}d{suffix}" if width > 1 else f"{prefix}%d{suffix}"
 
 
 def _overlap(longer: _Series, shorter: _Series) -> bool:
@@ -77,8 +102,7 @@ def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
             by_affixes["".join(parts[:position]), "".join(parts[position + 1 :])].append(parts[position])
         for (prefix, suffix), numbers in by_affixes.items():
             width = min(map(len, numbers))
-            field = f"%0{width}d" if width > 1 else "%d"
-            yield _Series(prefix, prefix + field + suffix, set(map(int, numbers)))
+            yield _Series(prefix, _format_template(prefix, width, suffix), set(map(int, numbers)))
 
 
 def _find_frame_number(names: list[list[str]]) -> int | None:

@@ -126,12 +126,15 @@ class PresentationClock:
         self._gap_seconds = Fraction(0)
         self.is_unreliable = False  # True once a PTS was missing or did not increase
 
-    def advance(self, pts: int | None, dts: int | None, *, expected: Fraction) -> Fraction:
-        """Return the next frame's start. Uses `expected` if it has no timestamp or the clock was reset."""
+    def advance(self, pts: int | None, dts: int | None, *, expected: Fraction, known: int | None = None) -> Fraction:
+        """Return the next frame's start. Uses `expected` if it has no timestamp or the clock was reset.
+
+        Args:
+            known: Its time in ticks, if that is more reliable than its timestamps.
+        """
         if pts is None or pts <= self._last_pts:
             self.is_unreliable = True
-        # Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS. AVI
-        # stores only DTS; with B-frames they do not belong to the frames that carry them.
+        # Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS.
         if pts is not None and pts <= self._last_pts:
             self._faulty_pts += 1
         if dts is not None and dts <= self._last_dts:
@@ -143,6 +146,8 @@ class PresentationClock:
         else:
             self._last_pts, self._last_dts = by_pts, by_dts
             ticks = by_pts if self._faulty_pts <= self._faulty_dts else by_dts
+            if known is not None:
+                ticks = known
             start = self._time_base * (ticks - self._start_ticks) + self._clock_offset
             if start < self._last:
                 if self._last - start > CLOCK_RESET_SECONDS:

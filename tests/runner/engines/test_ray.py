@@ -27,6 +27,7 @@ import torch
 import yaml
 
 from plugins import command, install
+from support.archives import write_archive
 from support.changing_archive import encode
 from support.media_files import gray_frames, write_video
 from support.page_examples import read_example
@@ -174,6 +175,15 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
     outcomes = extract(videos[:1], [file, torch.nn.ReLU()], output=tmp_path / "out", engine="ray", **settings)
     file.unlink()
     np.testing.assert_array_equal([outcome.features.embeddings for outcome in outcomes], [[range(8)] * 2] * 2)
+
+
+@pytest.mark.slow
+def test_archives_are_read(videos: list[Path], expected: dict[str, Any], cluster: Cluster, tmp_path: Path) -> None:
+    members = {}
+    for name, video in zip(["s.tar", "s.tar.gz", "s.zip"], videos, strict=False):
+        archive = write_archive(tmp_path / "shards" / name, {video.name: video.read_bytes()})
+        members[f"{archive}/{video.name}"] = expected[str(video)]
+    check(list(run(tmp_path / "shards", tmp_path / "out", cluster, workers=1)), members)
 
 
 @pytest.mark.slow

@@ -200,7 +200,8 @@ def _group_by_key(files: Iterable[str]) -> FilesByKey:
         for pattern in CLIP_NAMES:
             if match := pattern.fullmatch(stem):
                 video_id, *times = match.groups()
-                by_key[(video_id, *map(float, times))].append(file)
+                key = (video_id, *map(float, times))
+                by_key[key].append(file)
         if match := KINETICS_NAME.fullmatch(stem):
             by_key[match[1], None, None].append(file)
     return dict(by_key)

@@ -1,51 +1,110 @@
-"""Parquet files with a `Video` or `Audio` column of Hugging Face `datasets`. Each row is a member."""
+"""Parquet files with a video, an audio file or a frame in each row. Their cells are the members:
+
+a.mp4                        from the first column of videos, or else of audio
+wrist/a.mp4                  from a further column
+episode_000007/000012.png    from a column of images, if there are no videos
+"""
 
 from __future__ import annotations
 
 import io
 import json
+import re
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import accumulate
+from itertools import accumulate, islice
 from pathlib import PureWindowsPath
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from ...errors import MediaError, missing_extra_message
-from .base import ArchiveReader, Member, check_limits
+from ..file_kinds import VIDEO_SIGNATURE, FileKind, classify_file
+from .base import ArchiveReader, DamagedArchiveError, Member, check_limits
 
 BUFFER_BYTES = 1 << 20  # without a buffer, pyarrow loads an entire row group
+SNIFFED_ROWS = 8  # in which a column's first value is looked for
+MEDIA_KINDS: tuple[FileKind, ...] = ("video", "audio")
+COLUMN_KINDS: tuple[FileKind, ...] = (*MEDIA_KINDS, "image")
+ID_COLUMNS = ("key", "__key__", "video_id", "id")
+EPISODE_COLUMNS = ("episode_index", "episode_id", "episode", "clip_id", "video_id")
+FRAME_COLUMNS = ("frame_index", "frame_idx", "frame_id", "frame_number", "timestamp")
+IMAGE_SIGNATURES = (b"\x89PNG", b"\xff\xd8\xff")
 
 
 def list_file_columns(schema: Any) -> list[str]:
-    """Return the columns of `{bytes, path}`, in which `datasets` also stores images and documents."""
+    """Return the binary columns, and those of `{bytes, path}`, in which `datasets` stores files of all kinds."""
     import pyarrow as pa
 
-    structs = (column for column in schema if pa.types.is_struct(column.type))
-    return [column.name for column in structs if {field.name for field in column.type} == {"bytes", "path"}]
+    names = []
+    for column in schema:
+        is_file = pa.types.is_struct(column.type) and {field.name for field in column.type} == {"bytes", "path"}
+        if is_file or column.type in (pa.binary(), pa.large_binary(), pa.binary_view()):
+            names.append(column.name)
+    return names
 
 
-def find_media_column(schema: Any, kinds: tuple[str, ...] = ("video", "audio")) -> str | None:
-    """Return the first column of videos, or else of audio: by its declared type or, without one, by its name."""
-    columns = list_file_columns(schema)
+def list_declared_columns(schema: Any, kind: FileKind) -> list[str]:
+    """Return the `{bytes, path}` columns of a kind: by their declared type or, without one, by their name."""
+    columns = [name for name in list_file_columns(schema) if schema.field(name).type.num_fields]
     if not columns:
-        return None
+        return []
     features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features", {})
-    for kind in kinds:
-        for name in columns:
-            if kind in features.get(name, {}).get("_type", name).lower():
-                return name
-    return None
+    return [name for name in columns if kind in features.get(name, {}).get("_type", name).lower()]
+
+
+def find_media_columns(table: Any) -> dict[str, FileKind]:
+    """Return the columns of videos, audio and images, with the main one first."""
+    schema = table.schema_arrow
+    declared: dict[str, FileKind] = {}
+    for kind in COLUMN_KINDS:
+        for name in list_declared_columns(schema, kind):
+            declared.setdefault(name, kind)
+    others = {name: _sniff_column(table, name) for name in list_file_columns(schema) if name not in declared}
+    columns = {name: kind for name, kind in declared.items() if kind in MEDIA_KINDS}
+    for wanted in COLUMN_KINDS:
+        columns |= {name: kind for name, kind in (declared | others).items() if kind == wanted}
+    return columns
+
+
+def _sniff_column(table: Any, name: str) -> FileKind:
+    """A column may be named after a suffix, as in video2dataset. Otherwise its first value decides."""
+    kind = classify_file(f"a.{name}")
+    if kind != "other":
+        return kind
+    for batch in islice(table.iter_batches(1, columns=[name], use_threads=False), SNIFFED_ROWS):
+        content = _to_cell(batch).content
+        if content.startswith(IMAGE_SIGNATURES):
+            return "image"
+        if content:
+            return "video" if VIDEO_SIGNATURE.match(content) else "other"
+    return "other"
+
+
+class _Cell(NamedTuple):
+    content: bytes = b""
+    path: str = ""
+
+
+def _to_cell(batch: Any) -> _Cell:
+    value = batch.column(0)[0].as_py()
+    return _Cell(value["bytes"] or b"", value["path"] or "") if isinstance(value, dict) else _Cell(value or b"")
+
+
+def _to_file_name(value: object) -> str:
+    return re.sub(r"[/\\]", "_", str(value))
 
 
 class ParquetReader(ArchiveReader):
+    """A member's position counts the cells, column after column."""
+
     is_sequential = True
     has_rows = True
 
     def __init__(self, file: IO[bytes], *, is_remote: bool = False) -> None:
         super().__init__(file, is_remote=is_remote)
+        self._column = ""
         self._row = -1
-        self._cell: dict[str, Any] = {}  # of that row
+        self._cell = _Cell()  # of that column and row
         self._group_end = 0
         self._batches: Iterator[Any] = iter(())  # the following rows of its group
 
@@ -58,29 +117,78 @@ class ParquetReader(ArchiveReader):
         return pq.ParquetFile(self._file, buffer_size=BUFFER_BYTES, pre_buffer=False)
 
     @cached_property
-    def _column(self) -> str | None:
-        return find_media_column(self._table.schema_arrow)
+    def _columns(self) -> dict[str, FileKind]:
+        """The main column, others of its kind, and any with videos."""
+        columns = find_media_columns(self._table)
+        main_kind = next(iter(columns.values()), None)
+        return {name: kind for name, kind in columns.items() if kind in (main_kind, "video")}
+
+    @cached_property
+    def _num_rows(self) -> int:
+        return self._table.metadata.num_rows
 
     def may_have_videos(self) -> bool:
-        return self._column is not None
+        """Images that are not numbered as frames may be thumbnails, or a dataset of photos."""
+        if "image" in self._columns.values():
+            return not set(FRAME_COLUMNS).isdisjoint(self._table.schema_arrow.names)
+        return bool(self._columns)
 
     def iter_members(self) -> Iterator[Member]:
-        num_rows = 0 if self._column is None else self._table.metadata.num_rows
-        check_limits(count=num_rows)
-        for row in range(num_rows):
-            cell = self._read_cell(row)
-            content, path = cell.get("bytes") or b"", cell.get("path") or ""
+        check_limits(count=self._num_rows * len(self._columns))
+        for number, (column, kind) in enumerate(self._columns.items()):
+            members = self._iter_frames(column) if kind == "image" else self._iter_files(column, is_main=number == 0)
+            for member in members:
+                yield member._replace(position=number * self._num_rows + member.position, encoding=column, kind=kind)
+
+    def _iter_files(self, column: str, *, is_main: bool) -> Iterator[Member]:
+        """Name each file after its path or, in a binary column, after the ID of its row."""
+        is_binary = not self._table.schema_arrow.field(column).type.num_fields
+        suffix = column.rpartition(".")[2] if classify_file(f"a.{column}") in MEDIA_KINDS else "mp4"
+        folder = "" if is_main else f"{_to_file_name(column)}/"
+        for row, video_id in enumerate(self._read_first_of(ID_COLUMNS if is_binary else ())):
+            content, path = self._read_cell(column, row)
             name = PureWindowsPath(path.partition("?")[0]).name.strip(".") or f"{row:06d}"
-            yield Member(name, len(content), row, target=path if path and not content else None, kind="video")
+            if is_binary:
+                name = f"{name if video_id is None else _to_file_name(video_id)}.{suffix}"
+            target = path if path and not content else None
+            yield Member(folder + name, len(content), row, target=target, is_optional=not is_main)
+
+    def _iter_frames(self, column: str) -> Iterator[Member]:
+        """Each episode is a folder. Its images are in the order of their frame numbers, or else of their rows."""
+        episodes = self._read_first_of(EPISODE_COLUMNS)
+        numbers = self._read_first_of(FRAME_COLUMNS)
+        order = list(range(self._num_rows))
+        if all(isinstance(number, (int, float)) for number in numbers):
+            if len(set(zip(episodes, numbers, strict=True))) < len(numbers):
+                raise DamagedArchiveError("not one video: its frame numbers repeat, so it needs a column episode_index")
+            order.sort(key=lambda row: numbers[row])
+        ranks = {row: rank for rank, row in enumerate(order)}
+        for row, episode in enumerate(episodes):
+            words = []
+            if episode is not None:
+                words.append(f"episode_{episode:06d}" if isinstance(episode, int) else str(episode))
+            if len(self._columns) > 1:
+                words.append(column)
+            name = f"{_to_file_name('_'.join(words))}/{ranks[row]:06d}.png"  # Pillow goes by the content
+            yield Member(name, len(self._read_cell(column, row).content), row)
+
+    def _read_first_of(self, columns: Sequence[str]) -> list[Any]:
+        """Return the values of the first of these columns that exists, or else None for each row."""
+        for name in columns:
+            if name in self._table.schema_arrow.names:
+                values = self._table.read([name], use_threads=False).column(0).to_pylist()
+                return [value[0] if isinstance(value, list) and value else value for value in values]  # shape (1,)
+        return [None] * self._num_rows
 
     def open(self, member: Member) -> IO[bytes]:
-        return io.BytesIO(self._read_cell(member.position).get("bytes") or b"")
+        return io.BytesIO(self._read_cell(member.encoding, member.position % self._num_rows).content)
 
-    def _read_cell(self, row: int) -> dict[str, Any]:
-        if not self._row <= row < self._group_end:
+    def _read_cell(self, column: str, row: int) -> _Cell:
+        if column != self._column or not self._row <= row < self._group_end:
+            self._column = column
             self._start_group(row)
         while self._row < row:
-            self._cell = next(self._batches).column(0)[0].as_py() or {}
+            self._cell = _to_cell(next(self._batches))
             self._row += 1
         return self._cell
 

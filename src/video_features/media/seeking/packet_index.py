@@ -62,7 +62,10 @@ class PacketIndex:
     can_skip_gops: bool = False  # the dependencies are reliable too, and no displayed packet precedes all keyframes
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
-        starts = _LazyFrameStarts(self, track.container.start_ticks(track.stream), Fraction(track.stream.time_base))
+        ticks = self.dts if track.decoding_times.uses_dts else self.pts
+        starts = _LazyFrameStarts(
+            self, ticks, track.container.start_ticks(track.stream), Fraction(track.stream.time_base)
+        )
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
 
     def measure_extent(self, track: VideoFileTrack) -> VideoExtent:
@@ -93,7 +96,8 @@ class PacketIndex:
 class _LazyFrameStarts(Sequence[Fraction]):
     """The start of each frame in seconds, in display order. Computed on access, as a long video has many frames."""
 
-    def __init__(self, packets: PacketIndex, start_ticks: int, time_base: Fraction) -> None:
+    def __init__(self, packets: PacketIndex, ticks: Sequence[int], start_ticks: int, time_base: Fraction) -> None:
+        self._ticks = ticks  # of each packet
         self._packets = packets
         self._start_ticks = start_ticks  # the timestamp at 0 s
         self._time_base = time_base
@@ -102,7 +106,7 @@ class _LazyFrameStarts(Sequence[Fraction]):
         return len(self._packets.display_order)
 
     def __array__(self, dtype: object = None, copy: object = None) -> npt.NDArray[np.float64]:
-        ticks = np.asarray(self._packets.pts)[self._packets.display_order] - self._start_ticks
+        ticks = np.asarray(self._ticks)[self._packets.display_order] - self._start_ticks
         return np.asarray(ticks * float(self._time_base.numerator) / self._time_base.denominator)
 
     @overload
@@ -114,7 +118,7 @@ class _LazyFrameStarts(Sequence[Fraction]):
     def __getitem__(self, index: int | slice) -> Fraction | list[Fraction]:
         if isinstance(index, slice):
             return [self[k] for k in range(*index.indices(len(self)))]
-        ticks = self._packets.pts[self._packets.display_order[index]] - self._start_ticks
+        ticks = self._ticks[self._packets.display_order[index]] - self._start_ticks
         return Fraction(ticks * self._time_base.numerator, self._time_base.denominator)  # faster than a product
 
 

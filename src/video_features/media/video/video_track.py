@@ -23,6 +23,7 @@ from ..rendering.frame_converter import FrameConverter, frame_to_cpu
 from ..rendering.frame_filters import Deinterlacer
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions
 from ..timestamps import MAX_GAP_SECONDS, PresentationClock
+from .decoding_times import MAX_DELAYED_FRAMES, DecodingTimes
 from .nvdec import create_gpu_decoder
 from .video_metadata import FORMATS_WITHOUT_DECLARED_END, VideoTrackMetadata
 
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
 
 MAX_DECODER_PIXELS = 300_000_000  # across all frames that are decoded at once; half a gigabyte at 8 bits
 MAX_FFMPEG_THREADS = 16  # FFmpeg's own limit for the automatic thread count
-MAX_DELAYED_FRAMES = 256  # far more than reordering and decoder threads hold back
 
 
 class VideoFileTrack(VideoTrackMetadata):
@@ -44,6 +44,8 @@ class VideoFileTrack(VideoTrackMetadata):
         self.decodes_all_packets = True  # False when seeking
         seconds_per_tick = self._time_base or 1 / self.fps
         self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps)  # turns timestamps into seconds
+        has_b_frames = bool(stream.codec_context.has_b_frames)
+        self.decoding_times = DecodingTimes(container.format, self.codec, has_b_frames=has_b_frames)
         self._converter = FrameConverter(container, stream, options)
         self.ignored_matrix = self._converter.find_ignored_matrix(stream)
         # The latest frame and its start. It is held back because its end is the start of the next one.
@@ -72,6 +74,8 @@ class VideoFileTrack(VideoTrackMetadata):
         """Decode a packet, and keep the facts about it that its frame will need."""
         if packet.size:
             self._packet_count += 1
+            if self.decodes_all_packets:
+                self.decoding_times.add_packet(packet.pts, packet.dts)
             if packet.is_keyframe:
                 self._keyframe_pts.append(packet.pts)
             if not packet.is_discard:
@@ -88,7 +92,8 @@ class VideoFileTrack(VideoTrackMetadata):
         """Yield the previous frame, whose end is now known."""
         if decoded.interlaced_frame:
             self._is_interlaced = True
-        start = self.clock.advance(decoded.pts, decoded.dts, expected=self.decoded_until or Fraction(0))
+        known = self.decoding_times.take_time(decoded.pts, decoded.dts)
+        start = self.clock.advance(decoded.pts, decoded.dts, expected=self.decoded_until or Fraction(0), known=known)
         if self._pending is not None:
             yield self.build_frame(*self._pending, start)
         self._pending = (decoded, start)

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache, lru_cache, partial
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -42,6 +43,7 @@ from ...outputs.provenance import (
     PWC_WARP_REVISION,
     PYTORCH_I3D_REVISION,
     RANGE_RULE_VERSION,
+    REVISION_KEY,
     get_revision,
     has_legacy_i3d_padding,
     has_legacy_pwc_warp,
@@ -66,6 +68,7 @@ MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly o
 WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
 
 MAX_FPS_RATIO = 1.25  # between stored and actual frame rates; a misread rate is off by more, such as a factor of 2
+CHECKED_FRAMES = 32  # enough to reach the first B-frames
 MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
 FLOAT_ERROR = Fraction(1, 100_000)  # seconds; the tolerance that the legacy rule gave the start of a frame
 
@@ -79,12 +82,14 @@ class Correction:
         defect: What older releases did, for the warning.
         applies: Whether it concerns this model with these settings. Must be fast.
         changes: Whether it changes this output, if that depends on the video.
+        suffixes: Those of the videos that it may concern, if not all.
     """
 
     revision: int
     defect: str
     applies: Callable[[Extractor], bool]
     changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
+    suffixes: tuple[str, ...] = ("",)
 
 
 def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
@@ -104,11 +109,25 @@ def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
 
 def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) -> list[Correction]:
     """Return the corrections that may change a stored output whose settings match the extractor's."""
-    if not metadata.get("weights"):  # another tool's output
+    if not metadata.get("weights") and REVISION_KEY not in metadata.get("versions", {}):  # another tool's output
         return []
     revision = get_revision(metadata.get("versions", {}))
     newer = (correction for correction in CORRECTIONS if correction.revision > revision)
-    return [correction for correction in newer if correction.applies(extractor)]
+    path = metadata.get("source", {}).get("path", "").lower()
+    return [correction for correction in newer if path.endswith(correction.suffixes) and correction.applies(extractor)]
+
+
+def _had_guessed_times(probe: VideoProbe, features: Features) -> bool:
+    """Decode the first frames, to see whether they get other times than FFmpeg guesses."""
+    from ...media.video.video_track import VideoFileTrack  # imports FFmpeg
+
+    if is_remote(probe.task.video.path) or "fps" not in features.record["source"]:
+        return False
+    with open_source(probe.task.video.source, identity=probe.task.identity) as source:
+        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        if not isinstance(track, VideoFileTrack):
+            return False
+        return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
 
 
 def _had_reference_padding(extractor: Extractor) -> bool:
@@ -300,6 +319,9 @@ CORRECTIONS = (
         "it ran a checkpoint of pytorch-i3d with the padding or epsilon of another implementation",
         _may_follow_i3d_checkpoint,
         _has_pytorch_i3d_checkpoint,
+    ),
+    Correction(
+        5, "it gave frames wrong times", lambda extractor: True, _had_guessed_times, (".asf", ".avi", ".divx", ".wmv")
     ),
     Correction(5, "it dropped the frames after the last full clip", _is_padded_tencrop, _dropped_last_frames),
     Correction(

@@ -5,6 +5,7 @@ The catalog has their metadata, so they cost one `stat` per file. Any doubt leav
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
@@ -65,7 +66,7 @@ class UnchangedOutputs:
         self._rules = {one.name: SkipRule(provenance[one.name], one.extras, run) for one in extractors}
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
-        self._legacy_kinds: dict[tuple[str, str], bool] = {}  # by extractor name and `kind_text`
+        self._legacy_kinds: dict[tuple[str, str, str], bool] = {}  # by extractor name, `kind_text` and suffix
 
     def skip(self, task: Task) -> list[Outcome] | None:
         """Return a video's outcomes if all its outputs are intact, current, and of its file as it is now."""
@@ -98,7 +99,7 @@ class UnchangedOutputs:
 
     def _is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
         """Return whether the run has to give an output a fingerprint, or audit it for defects."""
-        key = extractor.name, entry.kind_text
+        key = extractor.name, entry.kind_text, os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
         if key not in self._legacy_kinds:
             record = entry.to_metadata().as_json()
             self._legacy_kinds[key] = bool(has_legacy_reading(record) or list_missing_corrections(extractor, record))
