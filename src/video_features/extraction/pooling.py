@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction
@@ -74,19 +75,21 @@ class StepPooler:
 
     def __init__(self, stream: Stream, sampler: Sampler) -> None:
         assert sampler.step_grid is not None
-        grid = sampler.step_grid
+        self._stream = stream
+        self._grid = sampler.step_grid
         # A clip model has already reduced each window to one output.
-        outputs = ([step] for step in range(grid.count)) if sampler.makes_clips else sampler.iter_step_items()
-        self._upcoming = (_OpenStep(stream, grid, step, indices) for step, indices in enumerate(outputs))
-        self._next: _OpenStep | None = None
+        self._upcoming = ([step] for step in itertools.count()) if sampler.makes_clips else sampler.iter_step_items()
+        self._next: Sequence[int] = ()  # the outputs of the next step, if they are known
         self._open: deque[_OpenStep] = deque()
+        self._num_opened = 0
         self._index = 0  # of the next output
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        self._next = self._next or next(self._upcoming, None)  # not earlier, as the grid may grow during decoding
-        while self._next is not None and self._next.missing[0] <= self._index:
-            self._open.append(self._next)
-            self._next = next(self._upcoming, None)
+        self._next = self._next or next(self._upcoming, ())
+        while self._next and self._next[0] <= self._index:
+            self._open.append(_OpenStep(self._stream, self._grid, self._num_opened, self._next))
+            self._num_opened += 1
+            self._next = next(self._upcoming, ())
         for step in self._open:
             step.add(self._index, output)
         self._index += 1
@@ -94,7 +97,7 @@ class StepPooler:
             yield self._open.popleft().finish()
 
     def finish(self) -> Iterator[TimedEmbedding]:
-        if self._open or self._next or next(self._upcoming, None):
+        if self._open or self._num_opened < self._grid.count:
             raise MediaError("some time steps have no frames, although the file lists them", hints=["is it damaged?"])
         return iter(())
 

@@ -24,6 +24,8 @@ from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.index_samplers import StrideSampler, TotalSampler
 from .sampling.keyframe_sampler import KeyframeSampler
+from .sampling.live_steps import LiveStepSampler
+from .sampling.step_frames import ClipLayout
 from .sampling.step_samplers import (
     AudioStepSampler,
     AudioVisualStepSampler,
@@ -33,7 +35,7 @@ from .sampling.step_samplers import (
     StreamingAudioStepSampler,
 )
 from .sampling.timeline import StepGrid, get_audio_extent, get_timeline
-from .sampling.visual_sampler import FrameSource, VisualSampler
+from .sampling.visual_sampler import FrameSource, VisualSampler, get_requested_fps
 from .stream import Stream
 
 MAX_STREAMED_SECONDS = 120  # of a step or window, since the audio of a few of them is held in memory
@@ -87,17 +89,23 @@ class SamplerFactory:
         return FrameSampler(settings, frames, limit=limit, keeps_short_video=embeds_each_frame)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
-        needs_next_frame = get_shared(settings, "stack_size") == self._frames_per_embedding - 1  # for optical flow
-        extra = 1 if needs_next_frame else 0
-        length = self._frames_per_embedding - extra
         if self.audio_rate is not None:
             audio = self.source.sound_track(self.options)
-            return AudioVisualStepSampler(
-                settings, frames, audio, sample_rate=self.audio_rate, clip_length=length, extra_frames=extra
-            )
-        if takes_clips(settings, self.streams):
-            return ClipStepSampler(settings, frames, clip_length=length, extra_frames=extra)
-        return FrameStepSampler(settings, frames, self._create_frame_sampler(settings, frames))
+            return AudioVisualStepSampler(settings, frames, self._get_clip(frames), audio, sample_rate=self.audio_rate)
+        has_clips = takes_clips(settings, self.streams)
+        layout = self._get_clip(frames) if has_clips else self._create_frame_sampler(settings, frames)
+        if getattr(self.source, "is_live", False) and frames.segment is None:
+            return LiveStepSampler(settings, frames, layout)
+        if isinstance(layout, ClipLayout):
+            return ClipStepSampler(settings, frames, layout)
+        return FrameStepSampler(settings, frames, layout)
+
+    def _get_clip(self, frames: FrameSource) -> ClipLayout:
+        choices = self._choices
+        needs_next_frame = get_shared(self.settings, "stack_size") == self._frames_per_embedding - 1  # for flow
+        extra = 1 if needs_next_frame else 0
+        fps = get_requested_fps(choices, frames.track)
+        return ClipLayout(length=self._frames_per_embedding - extra, extra_frames=extra, fps=fps, choices=choices)
 
     def _create_audio_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
         if self._choices.has_steps and self.splitting is None:

@@ -48,6 +48,7 @@ class LiveFrames(Stills):
 
     kind = "an iterator of frames"
     is_length_stated = False
+    is_live = True
 
     def __init__(
         self, frames: FrameIterator, identity: Identity, *, fps: float | None, segment: Segment | None
@@ -119,3 +120,4 @@ class LiveFile(MediaFile):
     """An encoded stream from a pipe."""
 
     container_class = _LiveContainer
+    is_live = True

@@ -77,7 +77,10 @@ class Sampler:
         return iter(())
 
     def iter_step_items(self) -> Iterator[Sequence[int]]:
-        """For each step of `step_grid`, yield the indices of its items, in ascending order. They may repeat."""
+        """For each step of `step_grid`, yield the indices of its items, in ascending order. They may repeat.
+
+        While the grid still grows, an empty sequence means that the next step is not known yet.
+        """
         raise NotImplementedError
 
     def expected_count(self) -> int:

@@ -11,7 +11,6 @@ A clip model takes a step's items as its input. For other models, `StepPooler` a
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -33,14 +32,11 @@ from .audio_sampler import AudioSampler, make_excerpt
 from .audiovisual_sampler import AudioPairing, FrameWithAudio
 from .base import AudioExcerpt, fail_without_pixels, read_samples
 from .index_samplers import ListSampler
+from .step_frames import ClipLayout, choose_sampled_frames, locate_sampled_frames
 from .timeline import (
-    EPSILON,
-    MAX_CODEC_PADDING_SECONDS,
     Indices,
     StepGrid,
     get_audio_extent,
-    round_down,
-    round_up,
     trim_codec_padding,
 )
 from .visual_sampler import FrameSource, VisualSampler
@@ -88,22 +84,13 @@ class FrameStepSampler(VisualStepSampler):
         self._sampler = sampler
 
     def _get_step_frames(self, step: int) -> Indices:
-        grid = self.step_grid
-        start, middle, end = grid.locate_frames(step, [0, 0.5, 1])
-        first, stop = self._sampled.searchsorted([start - EPSILON, end - EPSILON])
-        positions = self._sampled[first:stop] if first < stop else np.array([middle])
-        return grid.clamp_frames(round_down(positions))
+        return self.step_grid.clamp_frames(choose_sampled_frames(self.step_grid, step, self._sampled))
 
     @cached_property
     def _sampled(self) -> Any:
-        """The position of each sampled frame: its start, or its tick if it was already displayed then."""
         positions: Any = np.array(self._inside[:: self.choices.frame_step], np.float64)
         if self._sampler.has_rate or self.choices.total is not None:
-            times = array("d")
-            for frame in self._sample_without_decoding():
-                times.extend([float(frame.source_seconds), float(frame.seconds)])
-            starts, ticks = self._timeline.to_positions(times).reshape(-1, 2).T
-            positions = ticks.clip(starts, starts + 1 - 10 * EPSILON)
+            positions = locate_sampled_frames(self._timeline, self._sample_without_decoding())
         # The first frame may have appeared just before the time range.
         return np.maximum(positions, self._timeline.to_positions(self.step_grid.start))
 
@@ -118,68 +105,28 @@ class FrameStepSampler(VisualStepSampler):
 
 
 class ClipStepSampler(VisualStepSampler):
-    """For clip models: a step has `clip_length` frames that are spread over its window.
-
-    Args:
-        extra_frames: Further frames at the same spacing, such as the one that completes I3D's last flow field.
-    """
+    """For clip models: the frames of a step are one clip."""
 
     makes_clips = True
 
-    def __init__(self, settings: VisualSettings, frames: FrameSource, *, clip_length: int, extra_frames: int) -> None:
-        self._clip_length = clip_length
-        self._slots = np.arange(clip_length + extra_frames)
+    def __init__(self, settings: VisualSettings, frames: FrameSource, clip: ClipLayout) -> None:
+        self._clip = clip
         super().__init__(settings, frames)
 
     def _get_default_window(self) -> Length | None:
-        """Return the length of the model's own clip."""
-        if self.choices.spreads_clips:
-            return None
-        if self._requested_fps is not None:
-            return Length(self._clip_length / self._requested_fps)
-        return Length(Fraction(self._clip_length * (self.choices.frame_step or 1)), in_frames=True)
+        return self._clip.default_window
 
     def _get_step_frames(self, step: int) -> Indices:
-        grid, choices = self.step_grid, self.choices
-        starts = self._slots / self._clip_length  # of equal parts of the window
-        middles = starts + 0.5 / self._clip_length
-        if choices.sampling == "linspace":
-            frames = self._spread_from_first_to_last(step)
-        elif choices.sampling == "first":
-            frames = round_down(grid.locate_frames(step, starts))
-        elif choices.spreads_clips:
-            frames = round_down(grid.locate_frames(step, middles))
-        elif self._requested_fps is not None:  # between two frames, the fps filter takes the earlier one
-            frames = round_up(grid.locate_frames(step, middles)) - 1
-        else:  # every Nth frame, from the one nearest to the window's start
-            frames = round_down(grid.locate_frames(step, starts) + 0.5)
-        return grid.clamp_frames(frames)
-
-    def _spread_from_first_to_last(self, step: int) -> Indices:
-        start, middle, end = self.step_grid.locate_frames(step, [0, 0.5, 1])
-        first = round_up(start)
-        last = round_up(end) - 1
-        if last < first:  # no frame starts in the window
-            first = last = round_down(middle)
-        offsets = self._slots * ((last - first) / max(1, self._clip_length - 1))
-        offsets[: self._clip_length] = np.linspace(0, last - first, self._clip_length)
-        return first + offsets.astype(np.intp)
+        return self.step_grid.clamp_frames(self._clip.choose_frames(self.step_grid, step))
 
 
 class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
     """For clips with audio. An item is a frame with its share of the window's audio, so its first sample names it."""
 
     def __init__(
-        self,
-        settings: VisualSettings,
-        frames: FrameSource,
-        audio: AudioTrack,
-        *,
-        sample_rate: int,
-        clip_length: int,
-        extra_frames: int,
+        self, settings: VisualSettings, frames: FrameSource, clip: ClipLayout, audio: AudioTrack, *, sample_rate: int
     ) -> None:
-        super().__init__(settings, frames, clip_length=clip_length, extra_frames=extra_frames)
+        super().__init__(settings, frames, clip)
         self._attach_audio(settings, audio, sample_rate)
 
     @property
@@ -187,11 +134,11 @@ class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
         return self._requested_fps or self.track.fps
 
     def _get_default_window(self) -> Length:
-        return Length(self._clip_length / self.fps)
+        return Length(self._clip.length / self.fps)
 
     def _get_step_samples(self, step: int) -> Indices:
         start, _ = self.step_grid.locate_seconds(step)
-        return round(start * self.resampler.rate) + self._slots * self._samples_per_frame
+        return round(start * self.resampler.rate) + self._clip.slots * self._samples_per_frame
 
     @cached_property
     def _items(self) -> Indices:
@@ -251,6 +198,7 @@ class AudioStepSampler(AudioSampler):
     """Cuts each step's window into the model's excerpts, as if it were a file. Missing audio is silence."""
 
     step_grid: StepGrid
+    _knows_end = True  # False while the grid grows
 
     def __init__(
         self, grid: StepGrid, window: AudioWindow, track: AudioTrack, segment: Segment | None, settings: FeatureSettings
@@ -281,7 +229,10 @@ class AudioStepSampler(AudioSampler):
 
     def iter_step_items(self) -> Iterator[Sequence[int]]:
         first = step = 0
-        while step < self.step_grid.count:  # which may grow
+        while step < self.step_grid.count or not self._knows_end:
+            if not self._is_settled(step):
+                yield ()
+                continue
             stop = first + self._get_step_audio(step).num_excerpts
             yield range(first, stop)
             first = stop
@@ -321,11 +272,16 @@ class AudioStepSampler(AudioSampler):
             if self._window_index == audio.num_excerpts:
                 self._step += 1
                 self._window_index = 0
-        self._buffer = self._buffer[-rate:]  # a grid that grows may start in the last second
+        if self._knows_end:
+            first_needed = buffer_end
+        elif self._step:  # the next window starts no earlier than the last one
+            first_needed = self._get_step_audio(self._step - 1).first
+        else:
+            first_needed = round(self.segment.start * rate)
+        self._buffer = self._buffer[max(0, first_needed - buffer_start) :]
 
     def _is_settled(self, step: int) -> bool:
-        """Return whether a step and its window can no longer change."""
-        return True
+        return self._knows_end or self.step_grid.is_settled(step)
 
     def _find_first_needed(self, next_excerpt: int) -> int:
         """Return the first sample to keep: the next step's window may start before the next excerpt."""
@@ -337,9 +293,10 @@ class AudioStepSampler(AudioSampler):
 class StreamingAudioStepSampler(AudioStepSampler):
     """For `every` without video: extends the grid during decoding, which spares a pass to find the audio's end.
 
-    The end shortens the last step, and may move its window. So a step waits until two more have begun, the first of
-    which `StepPooler` reads ahead.
+    The end shortens the last step, and may move its window. So a step waits until both have been decoded.
     """
+
+    _knows_end = False
 
     def __init__(
         self,
@@ -354,7 +311,7 @@ class StreamingAudioStepSampler(AudioStepSampler):
         super().__init__(grid, window, track, segment, settings)
         self._source = source
         self._decoded_end = Fraction(0)
-        self._knows_end = False
+        self._next_check_seconds = Fraction(0)  # the end of the next step
         self._pending: list[MonoSamples] = []  # joined once per step, since the buffer is long
 
     @property
@@ -375,15 +332,20 @@ class StreamingAudioStepSampler(AudioStepSampler):
         self._decoded_end = sample.end_seconds
         self._pending.append(self.resampler.push(sample))
         grid = self.step_grid
-        earliest_end = sample.end_seconds - MAX_CODEC_PADDING_SECONDS
+        earliest_end = trim_codec_padding(self.track, sample.end_seconds)
         if self.segment.ends_by(earliest_end):
             self._settle_at_decoded_end()
         if self._knows_end:
             yield from self._cut_windows(self._take_pending())
-        elif earliest_end >= grid.source_end + 1 / grid.steps_per_second:
-            grid.set_extent(self._start_seconds, earliest_end)
+            return
+        if earliest_end < self._next_check_seconds:
+            return
+        grid.set_extent(self._start_seconds, earliest_end)
+        if not grid.count or grid.is_settled(self._step):
             yield from self._cut_windows(self._take_pending())
             self.is_done = False
+        if grid.count:
+            self._next_check_seconds = grid.start + (self._step + 1) / grid.steps_per_second
 
     def finish(self) -> Iterator[AudioExcerpt]:
         self._settle_at_decoded_end()
@@ -403,11 +365,6 @@ class StreamingAudioStepSampler(AudioStepSampler):
         self.step_grid.set_extent(start, end)
         self.num_selected = self._count_grid_samples()
         self._knows_end = True
-
-    def _is_settled(self, step: int) -> bool:
-        grid = self.step_grid
-        _, window_end = grid.locate_seconds(step)
-        return self._knows_end or (step + 2 < grid.count and window_end < grid.end)
 
 
 def _mute_outside(samples: MonoSamples, first: int, grid: StepGrid, rate: int) -> None:

@@ -53,12 +53,19 @@ class FrameTimeline:
         self.fps = fps
         self.count = len(times.starts)
         self.start = times.start_of(0)
-        regular_end = self.start + self.count / fps
-        # The last frame's start is rounded, and its duration may be cut off.
-        self.end = regular_end if abs(times.end - regular_end) <= 3 * rounding else times.end
+        self._rounding = rounding
+        self.end = self._round_end(times.end)
         self.times = FrameTimes(times.starts, self.end)
         self._edges = np.fromiter(map(self.times.start_of, range(self.count + 1)), np.float64)
         self._tolerance = float(rounding) + EPSILON
+
+    def _round_end(self, end: Fraction) -> Fraction:
+        """The last frame's start is rounded, and its duration may be cut off."""
+        regular_end = self.start + self.count / self.fps
+        return regular_end if abs(end - regular_end) <= 3 * self._rounding else end
+
+    def start_of(self, index: int) -> Fraction:
+        return self.times.start_of(index)
 
     def to_positions(self, seconds: Any) -> Any:
         """Convert a time or an array of times. A time that misses a frame's start only by rounding is that start."""
@@ -90,6 +97,34 @@ class FrameTimeline:
             return inside
         displayed = max(0, self.count_before(segment.start) - 1)
         return range(displayed, displayed + 1)
+
+
+class GrowingTimeline(FrameTimeline):
+    """The times of the frames that a live source has delivered so far, in 8 bytes each. It has no time ranges."""
+
+    def __init__(self, fps: Fraction, rounding: Fraction) -> None:
+        super().__init__(FrameTimes([], Fraction(0)), fps, rounding)
+        self._storage = np.zeros(2)  # of `_edges`, with room to grow
+
+    def append(self, frame: Frame) -> None:
+        if not self.count:
+            self.start = frame.seconds
+        self.end = frame.end_seconds
+        self.count += 1
+        if self.count == len(self._storage):
+            self._storage = np.resize(self._storage, 2 * self.count)
+        self._edges = self._storage[: self.count + 1]
+        self._edges[-2:] = float(frame.seconds), float(frame.end_seconds)
+
+    def finish(self) -> None:
+        self.end = self._round_end(self.end)
+        self._edges[-1] = float(self.end)
+
+    def start_of(self, index: int) -> Fraction:
+        return Fraction(self._edges[index])
+
+    def find_frames(self, segment: Segment) -> range:
+        return range(self.count)
 
 
 def get_timeline(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) -> FrameTimeline:
@@ -202,7 +237,6 @@ class StepGrid:
         default_window: Length | None = None,
     ) -> None:
         self.media_type = "audio" if timeline is None else "video"
-        self.frames = range(0) if timeline is None else timeline.find_frames(segment)
         self._timeline = timeline
         self._window = choices.window or default_window
         self._anchor = choices.anchor
@@ -215,11 +249,12 @@ class StepGrid:
         choices, segment, timeline = self._choices, self._segment, self._timeline
         self.start, self.end = segment.overlap(start, end)
         self.source_end = end
+        self.frames = range(0) if timeline is None else timeline.find_frames(segment)
         self._step = choices.every or Length((self.end - self.start) / (choices.steps or 1))
         if self.start == self.end or (timeline is not None and not self.frames):
             self.count = 0
         elif self._step.in_frames:
-            self.start = segment.clamp_start(self.timeline.times.start_of(self.frames.start))
+            self.start = segment.clamp_start(self.timeline.start_of(self.frames.start))
             self.count = math.ceil(len(self.frames) / self._step.amount)
         else:
             self.count = math.ceil((self.end - self.start) / self._step.amount)
@@ -233,12 +268,17 @@ class StepGrid:
     def steps_per_second(self) -> Fraction:
         return self.timeline.fps / self._step.amount if self._step.in_frames else 1 / self._step.amount
 
+    def is_settled(self, step: int) -> bool:
+        """Return whether a step and its window would be the same if the source were longer."""
+        length = len(self.frames) if self._step.in_frames else self.end - self.start
+        return (step + 1) * self._step.amount <= length and self.locate_seconds(step)[1] <= self.end + EPSILON
+
     def get_start(self, step: int) -> Fraction:
         """Return the start of a step in seconds, or for `count`, the end of the last one."""
         if step == self.count:
             return self.end
         if self._step.in_frames:
-            return max(self.start, self.timeline.times.start_of(self._get_first_frame(step)))
+            return max(self.start, self.timeline.start_of(self._get_first_frame(step)))
         return self.start + step * self._step.amount
 
     def locate_frames(self, step: int, shares: npt.ArrayLike) -> Any:

@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from functools import cached_property
 from itertools import islice
 
 from ...errors import MediaError, pluralize
@@ -63,6 +62,7 @@ class VisualSampler(Sampler):
         self.choices = SamplingChoices.from_settings(settings)
         self.can_pad_windows = isinstance(settings, ClipSettings) and not self.choices.has_steps
         self.can_spread_clip = self.can_pad_windows and has_clip_total(settings) and self.choices.total is None
+        self._requested_fps = get_requested_fps(self.choices, self.track)
         self._is_full_video = frames.segment is None
         self._read_frame_times = frames.read_frame_times
         self._has_own_grid = frames.has_own_grid
@@ -91,12 +91,6 @@ class VisualSampler(Sampler):
         if self._requested_fps in (None, self.track.fps):
             return ""
         return Hint("a higher {extraction_fps} selects more frames")
-
-    @cached_property
-    def _requested_fps(self) -> Fraction | None:
-        if self.choices.fps is None or self.track.is_picture:
-            return None
-        return as_fraction(self.choices.fps)
 
     @property
     def has_rate(self) -> bool:
@@ -240,6 +234,10 @@ def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     except MediaError:  # the frames cannot be counted; decoding then fails too, for this feature only
         return None
     return lambda seconds, end_seconds: any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+
+def get_requested_fps(choices: SamplingChoices, track: FrameTrack) -> Fraction | None:
+    return None if choices.fps is None or track.is_picture else as_fraction(choices.fps)
 
 
 def get_track_end(track: FrameTrack, count: int | None = None) -> Fraction:

@@ -1,0 +1,115 @@
+"""Selects the frames of `every` from a live source, whose frame times are known only as they arrive.
+
+The steps are laid out as if the video ended with the latest frame. Once later frames can no longer change a step, it
+yields its frames. Unlike in a file, windows that overlap do not share them:
+
+    frames     0 1 2 3 4 5 …              every=2f, window=4f
+    items      0 1 2 3                    after frame 3
+                   2 3 4 5                after frame 5
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import deque
+from collections.abc import Iterator, Sequence
+from fractions import Fraction
+
+import numpy as np
+
+from ...errors import MediaError
+from ...media import Frame
+from ...messages import Hint, Message
+from ...runtimes.memory_budget import get_memory_budget
+from ...settings import VisualSettings
+from .step_frames import ClipLayout, choose_sampled_frames, locate_sampled_frames
+from .timeline import GrowingTimeline, Indices, StepGrid, get_timestamp_rounding, round_down
+from .visual_sampler import FrameSource, VisualSampler
+
+
+class LiveStepSampler(VisualSampler):
+    """Holds the frames from the start of the next window on.
+
+    Args:
+        layout: For a clip model, its clip. For a frame model, what would select the frames if there were no steps.
+    """
+
+    step_grid: StepGrid
+
+    def __init__(self, settings: VisualSettings, frames: FrameSource, layout: ClipLayout | VisualSampler) -> None:
+        super().__init__(settings, frames)
+        self.makes_clips = isinstance(layout, ClipLayout)
+        self._layout = layout
+        self._timeline = GrowingTimeline(self.track.fps, get_timestamp_rounding(self.track))
+        window = layout.default_window if isinstance(layout, ClipLayout) else None
+        self.step_grid = StepGrid(self.choices, self.segment, (Fraction(0), Fraction(0)), self._timeline, window)
+        self._step = 0  # the next one
+        self._held: deque[Frame] = deque()
+        self._sampled = np.zeros(0)  # for a frame model: the positions of the held frames that it samples
+        self._readers: list[deque[range]] = []  # for each `iter_step_items`, the steps that it has yet to yield
+
+    @property
+    def end_seconds(self) -> Fraction | None:
+        return self.track.end_seconds
+
+    def iter_step_items(self) -> Iterator[Sequence[int]]:
+        if isinstance(self._layout, ClipLayout):
+            size = len(self._layout.slots)
+            return (range(first, first + size) for first in itertools.count(0, size))
+        steps: deque[range] = deque()
+        self._readers.append(steps)
+        return (steps.popleft() if steps else () for _ in itertools.count())
+
+    def _select(self, sample: Frame) -> Iterator[Frame]:
+        self._effective_end(sample)  # reports gaps
+        self._hold(sample)
+        self.step_grid.set_extent(self._timeline.start, self._timeline.end)
+        while self.step_grid.is_settled(self._step):
+            indices = self._choose_frames()
+            if indices[-1] >= self._timeline.count:  # flow needs a frame after the window
+                break
+            yield from self._take_step(indices)
+        if self.step_grid.count:
+            self._release_frames()
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        self._timeline.finish()
+        self.step_grid.set_extent(self._timeline.start, self._timeline.end)
+        while self._step < self.step_grid.count:
+            yield from self._take_step(self._choose_frames())
+
+    def _hold(self, frame: Frame) -> None:
+        index = self._timeline.count
+        self._timeline.append(frame)
+        self._held.append(frame)
+        if len(self._held) * 3 * math.prod(frame.size or ()) > get_memory_budget().limit:
+            cause = Message("the frames of one step and window of a live source exceed the {memory_limit}")
+            raise MediaError(cause, hints=[Hint("raise it, or shorten {every} and {window}")])
+        if isinstance(self._layout, ClipLayout):
+            return
+        if self._layout.has_rate:
+            self._sampled = np.append(self._sampled, locate_sampled_frames(self._timeline, self._layout.push(frame)))
+        elif index % (self.choices.frame_step or 1) == 0:
+            self._sampled = np.append(self._sampled, index)
+
+    def _choose_frames(self) -> Indices:
+        if isinstance(self._layout, ClipLayout):
+            return self._layout.choose_frames(self.step_grid, self._step)
+        return choose_sampled_frames(self.step_grid, self._step, self._sampled)
+
+    def _take_step(self, indices: Indices) -> list[Frame]:
+        self._step += 1
+        for steps in self._readers:
+            steps.append(range(self.num_selected, self.num_selected + len(indices)))
+        offsets = self.step_grid.clamp_frames(indices) - (self._timeline.count - len(self._held))
+        assert offsets[0] >= 0, "a needed frame was released"
+        return [self._held[offset] for offset in offsets]
+
+    def _release_frames(self) -> None:
+        """A window never starts earlier than it would if the video ended now, nor earlier than the previous one."""
+        step = min(self._step, self.step_grid.count - 1)
+        first_needed = round_down(self.step_grid.locate_frames(step, 0)) - 1  # one more, for rounding
+        while len(self._held) > max(1, self._timeline.count - first_needed):
+            self._held.popleft()
+        self._sampled = self._sampled[self._sampled >= first_needed]

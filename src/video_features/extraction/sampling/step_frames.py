@@ -1,0 +1,86 @@
+"""Which frames a time step uses. Their numbers ascend, and may repeat or lie outside the video."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any
+
+import numpy as np
+
+from ...media import Frame
+from ...settings.lengths import Length
+from ...settings.sampling_choices import SamplingChoices
+from .timeline import EPSILON, FrameTimeline, Indices, StepGrid, round_down, round_up
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClipLayout:
+    """For clip models: a step has `length` frames that are spread over its window.
+
+    Attributes:
+        extra_frames: Further frames at the same spacing, such as the one that completes I3D's last flow field.
+        fps: The model's frame rate, or None for that of the video.
+    """
+
+    length: int
+    extra_frames: int
+    fps: Fraction | None
+    choices: SamplingChoices
+
+    @property
+    def slots(self) -> Indices:
+        return np.arange(self.length + self.extra_frames)
+
+    @property
+    def default_window(self) -> Length | None:
+        """The length of the model's own clip."""
+        if self.choices.spreads_clips:
+            return None
+        if self.fps is not None:
+            return Length(self.length / self.fps)
+        return Length(Fraction(self.length * (self.choices.frame_step or 1)), in_frames=True)
+
+    def choose_frames(self, grid: StepGrid, step: int) -> Indices:
+        choices = self.choices
+        starts = self.slots / self.length  # of equal parts of the window
+        middles = starts + 0.5 / self.length
+        if choices.sampling == "linspace":
+            frames = self._spread_from_first_to_last(grid, step)
+        elif choices.sampling == "first":
+            frames = round_down(grid.locate_frames(step, starts))
+        elif choices.spreads_clips:
+            frames = round_down(grid.locate_frames(step, middles))
+        elif self.fps is not None:  # between two frames, the fps filter takes the earlier one
+            frames = round_up(grid.locate_frames(step, middles)) - 1
+        else:  # every Nth frame, from the one nearest to the window's start
+            frames = round_down(grid.locate_frames(step, starts) + 0.5)
+        return frames
+
+    def _spread_from_first_to_last(self, grid: StepGrid, step: int) -> Indices:
+        start, middle, end = grid.locate_frames(step, [0, 0.5, 1])
+        first = round_up(start)
+        last = round_up(end) - 1
+        if last < first:  # no frame starts in the window
+            first = last = round_down(middle)
+        offsets = self.slots * ((last - first) / max(1, self.length - 1))
+        offsets[: self.length] = np.linspace(0, last - first, self.length)
+        return first + offsets.astype(np.intp)
+
+
+def choose_sampled_frames(grid: StepGrid, step: int, sampled: Any) -> Indices:
+    """For frame models: return the frames at the `sampled` positions in a window, or else the one at its middle."""
+    start, middle, end = grid.locate_frames(step, [0, 0.5, 1])
+    first, stop = sampled.searchsorted([start - EPSILON, end - EPSILON])
+    return round_down(sampled[first:stop] if first < stop else np.array([middle]))
+
+
+def locate_sampled_frames(timeline: FrameTimeline, frames: Iterable[Frame]) -> Any:
+    """Return the position of each sampled frame: its start, or its tick if it was already displayed then."""
+    times = array("d")
+    for frame in frames:
+        times.extend([float(frame.source_seconds), float(frame.seconds)])
+    starts, ticks = timeline.to_positions(times).reshape(-1, 2).T
+    return ticks.clip(starts, starts + 1 - 10 * EPSILON)
