@@ -194,6 +194,17 @@ def test_token_grid_applies_to_the_features_that_get_the_pool():
     assert [settings.token_grid for settings in features.values()] == [3, None, 3]
 
 
+def test_setting_that_reaches_only_some_features_is_reported(caplog):
+    Request.from_settings(["clip", "resnet"], {"pool": "cls", "resnet.pool": "mean"})
+    assert not caplog.text
+    Request.from_settings(["clip", "resnet"], {"pool": "tokens"})
+    assert "pool applies only to clip; for resnet too, give" in caplog.text
+
+
+def test_layers_without_a_pool_are_averaged():
+    assert Request.from_settings("clip", {"layers": "1,2"}).features["clip"].pool == "mean"
+
+
 def test_own_settings_of_a_plugin_keep_their_meaning():
     own, conv = extract(FRAMES, "own,conv", pool="gem", layers=101, **RUN)
     assert_close(own.features.embeddings, build(ConvNet)(PIXELS))

@@ -5,7 +5,7 @@ import pytest
 import torch
 from torch import nn
 
-from video_features import SettingsError, load, plan
+from video_features import SettingsError, extract, load, plan
 
 WIDE = np.random.default_rng(0).integers(0, 256, (4, 32, 48, 3), np.uint8)
 UPRIGHT = WIDE.transpose(0, 2, 1, 3).copy()
@@ -167,3 +167,14 @@ def test_probe_takes_at_most_eight_passes_per_input_size(settings):
             extractor.extract(frames, source_fps=1)
     for size in ((32, 48), (48, 32)):
         assert 0 < sizes.count(size) - 2 <= 8  # two passes have extracted
+
+
+@pytest.mark.parametrize("format", ["parquet", "lance"])
+def test_table_resumes_with_its_grid_and_refuses_another(format, tmp_path):
+    model = make_model()
+    settings = {"pool": "tokens", "source_fps": 1, "device": "cpu", "format": format, "output": tmp_path / "out"}
+    for name, frames, status in [("a", WIDE, "done"), ("b", WIDE[:2], "done"), ("c", UPRIGHT, "failed")]:
+        np.save(tmp_path / f"{name}.npy", frames)
+        (outcome,) = extract(tmp_path / f"{name}.npy", model, **settings)
+        assert outcome.status == status
+    assert "one shape" in outcome.reason

@@ -105,6 +105,15 @@ def test_audio_module_at_another_rate_is_refused(hf_audio):
         load("hf_audio", model=str(hf_audio("whisper")), modules="conv1")
 
 
+def test_timm_mean_of_the_last_map_is_the_embedding(tmp_path):
+    """A convolution follows EfficientNet's last stage."""
+    model = timm.create_model("test_efficientnet", num_classes=0).eval()
+    torch.save(model.state_dict(), tmp_path / "model.pth")
+    transform = timm.data.create_transform(**timm.data.resolve_model_data_config(model))
+    features = compute("timm", 1, model="test_efficientnet", weights=tmp_path / "model.pth", pool="mean")
+    assert_close(features.embeddings, model(transform(Image.fromarray(FRAMES[0]))[None]))
+
+
 def test_timm_layers_and_classifier(tmp_path):
     model = timm.create_model("test_vit").eval()
     torch.save(model.state_dict(), tmp_path / "vit.pth")

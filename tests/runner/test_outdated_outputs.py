@@ -196,3 +196,15 @@ def test_min_change(
         legacy.setattr(change_filter, "PIXEL_WEIGHT", 0)
         run(videos, "colour", **settings)
     check_outdated(videos, [False, is_outdated], "colour", **settings)
+
+
+@pytest.mark.parametrize("is_scrambled", [False, True])
+def test_token_grids_are_compared_with_recomputed_ones(videos: list[Path], is_scrambled: bool) -> None:
+    write_video(videos[1], np.random.default_rng(0).integers(0, 256, (10, 64, 48, 3), np.uint8))
+    model: Any = nn.Sequential(nn.Conv2d(3, 4, 8, 8))
+    settings: Any = {"modules": "0", "pool": "tokens", "token_grid": 3}
+    run(videos, model, **settings)
+    if is_scrambled:
+        (file,) = videos[0].parent.glob("out/**/edited_0.npy")
+        np.save(file, np.load(file).swapaxes(1, 2))
+    check_outdated(videos, [False, is_scrambled], model, revision=4, **settings)

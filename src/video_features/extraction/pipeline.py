@@ -155,6 +155,11 @@ class FeaturePipeline:
             self._source_metadata = self._describe_source()
 
     @property
+    def num_steps(self) -> int:
+        """How many time steps all streams have finished."""
+        return min(map(len, self._spans.values()))
+
+    @property
     def is_ready(self) -> bool:
         """Whether `finish` would return without waiting for a model."""
         return self.error is not None or self._processor.is_ready

@@ -113,6 +113,14 @@ class ModelProbe:
         raise next(iter(errors.values()))
 
     @property
+    def has_fixed_size(self) -> bool:
+        """Whether the shapes at the test size are known to hold for all videos."""
+        transform = self.stream.preprocess
+        return self._extractor.audio is not None or (
+            isinstance(transform, ImageTransform) and bool(transform.output_size)
+        )
+
+    @property
     def test_result(self) -> ProbeResult:
         """The result at the test size, which does not depend on any video."""
         return self._results[self._test_items[0].shape]
@@ -149,7 +157,7 @@ class ModelProbe:
 
     def fit_to_frames(self, stream: Stream, get_frame_size: Callable[[], tuple[int, int]]) -> Stream:
         """Return the stream with the shapes that it has for a video, without reading more than its frame size."""
-        if self._extractor.audio is not None or getattr(stream.preprocess, "crop", None):
+        if self.has_fixed_size:
             return stream
         return self.fit_to_items(stream, self._make_item(0, get_frame_size()).shape)
 
@@ -214,7 +222,7 @@ class ModelProbe:
             raise SettingsError(cause, hints=[hint] if has_frames else []) from error
 
     def _load_or_measure(self, item_shape: Shape) -> ProbeResult:
-        device = self._choose_device()
+        device = self.choose_device()
 
         # No key covers all that a user's code reads, such as config files.
         @disk_cached("torch", unless=lambda *arguments: self.stream.vf_model_slot.is_custom)
@@ -228,7 +236,7 @@ class ModelProbe:
 
         return ProbeResult(**probe_model(self._model_key, [self.stream.window.size, *item_shape], device.type))
 
-    def _choose_device(self) -> Device:
+    def choose_device(self) -> Device:
         if hasattr(self._runner, "model"):
             return self._runner.model.device
         try:

@@ -81,6 +81,9 @@ class ModelSlot:
     is_custom = False  # the model comes from the user's file, class or module
     signature: ModelSignature | None = None  # of such a model, once it is probed
 
+    def __init__(self) -> None:
+        self.legacy_verdicts: dict[str, bool] = {}  # see `differs_when_recomputed`
+
 
 class _Inferred(int):
     """A true `is_normalized` that was not declared, so that a copy with another `postprocess` does not inherit it."""

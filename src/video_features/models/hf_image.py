@@ -137,7 +137,8 @@ class HfImage(TransformersModel, FrameModel):
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
         layouts = [output.layout for output in self._outputs]
-        self.pool = selection.pool or ("cls" if layouts[0].class_indices else "mean")
+        # Without a declared patch size, the default has always been the mean, and saved outputs do not record it.
+        self.pool = selection.pool or ("cls" if layouts[0].class_indices and info["has_patch_size"] else "mean")
         self._selection = replace(selection, pool=self.pool)
         self.dimension = check_pooled_shape(layouts, self._selection, name)
         self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default
@@ -176,10 +177,12 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     class_name = (config.architectures or [""])[0]
     if "Detection" in class_name:  # some detectors do return tokens, but these include object queries
         raise SettingsError(_explain_unsupported(checkpoint.name, class_name))
+    vision = getattr(config, "vision_config", config)
     return {
         "type": config.model_type,
         "class_name": class_name,
         "has_text_encoder": hasattr(get_model_class(config), "get_image_features"),
+        "has_patch_size": isinstance(getattr(vision, "patch_size", None), int),
         "labels": get_class_labels(config, "ImageClassification"),
         **inspect_image_processor(checkpoint.load_processor("AutoImageProcessor")),
     }

@@ -64,7 +64,7 @@ def build_extractors(
     requested = add_segmenting_features(features, None, feature_by_name)
 
     def find_outputs(extractor: Extractor) -> Extractor:
-        return infer_shapes(select_outputs(extractor), device, is_dry_run=is_dry_run)
+        return infer_shapes(select_outputs(extractor, device), device, is_dry_run=is_dry_run)
 
     built = {}
     for name, settings in requested.items():

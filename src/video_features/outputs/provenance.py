@@ -309,8 +309,9 @@ class OutputMetadata:
 
     @property
     def may_vary_in_shape(self) -> bool:
-        """Whether the model's own code chooses the keys and shapes, for each video."""
-        return OWN_CODE_RUNTIME in self.runtime.values()
+        """Whether the model's own code chooses the shapes, or a grid may follow each video's aspect ratio."""
+        has_grid = any(len(shape) > 2 for shape in self.shapes.values())
+        return has_grid or bool(self.provenance.signatures) or OWN_CODE_RUNTIME in self.runtime.values()
 
     def describes_same_values(self, other: OutputMetadata) -> bool:
         """Return whether both are of the same content and settings. A move of the video makes no difference."""

@@ -481,6 +481,9 @@ def _check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     shapes = [
         None if callable(stream.output_shape) else stream.output_shape for stream in list_outputs(extractor.streams)
     ]
+    probes = [stream.vf_model_slot.probe for stream in extractor.streams]
+    if None not in shapes and any(probe is not None and not probe.has_fixed_size for probe in probes):
+        shapes = []  # the sink checks those of each video
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
 
 

@@ -92,7 +92,9 @@ class PoolingFinder(PositionTracker):
             return
         maps = self._get_history(argument).pooled_maps
         is_plain = len(operands) == 1 and name != "sum" and self.find_layout(argument).unknown is None
-        if not self._get_history(argument).is_just_pooled:  # or else space and time are pooled one after the other
+        # Space and time may be pooled one after the other, with a classifier of 1 × 1 convolutions between them.
+        continues_pooling = self._get_history(argument).is_just_pooled or argument.shape[-2:] == (1, 1)
+        if not (maps and continues_pooling):
             taps = self._list_sources(argument)
             if argument is get_largest_tensor(arguments):
                 taps += (Tap("function", name, self._function_calls[name]),)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
 import torch
@@ -67,12 +67,18 @@ def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection)
     if layout.order is None:
         patches = tokens[:, layout.start :]
     elif tokens.shape[1] == len(layout.order) + len(layout.class_tokens) + len(layout.other_tokens):
-        patches = tokens[:, list(layout.order)]
+        order = _copy_to_gpu(tuple(layout.order), tokens.device) if tokens.is_cuda else list(layout.order)
+        patches = tokens[:, order]
     else:
         raise SettingsError("the number of tokens changes between inputs", hints=["give the inputs a fixed length"])
     if selection.pool in ("tokens", "step"):
         patches = patches.unflatten(1, (-1, *layout.grid[1:]))  # the length of audio may vary
     return LayerTokens(patches)
+
+
+@cache  # a copy in each pass would wait for the GPU, and cannot be part of a CUDA graph
+def _copy_to_gpu(indices: tuple[int, ...], device: torch.device) -> Tensor:
+    return torch.tensor(indices, device=device)
 
 
 def list_tensors(value: Any) -> list[Tensor]:

@@ -30,7 +30,7 @@ RESERVED_KEYS = (
 )
 
 
-def select_outputs(extractor: Extractor, device: str | None = None) -> Extractor:
+def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
     """Apply the settings of `OutputSettings`. The first time, this loads the model to probe it.
 
     Raises:

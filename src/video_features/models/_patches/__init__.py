@@ -59,15 +59,17 @@ class PatchSource(NamedTuple):
 
     layers: list[int] | None
     layouts: list[TokenLayout]
+    uses_forward_features: bool
 
 
 def select_patch_layers(
-    layouts: Sequence[dict[str, Any]], selection: OutputSelection, name: str
+    found: dict[str, Any], selection: OutputSelection, name: str
 ) -> tuple[PatchSource, tuple[int, ...]]:
     """Return where the patches come from, and a frame's shape. See `inspect_patches`."""
+    layouts = found["layouts"]
     layers = selection.resolve_layers(len(layouts)) if selection.has_layers else None
     selected = [TokenLayout(**layouts[layer - 1]) for layer in layers or [1]]
-    return PatchSource(layers, selected), check_pooled_shape(selected, selection, name)
+    return PatchSource(layers, selected, found["uses_forward_features"]), check_pooled_shape(selected, selection, name)
 
 
 def check_pooled_shape(layouts: Sequence[TokenLayout], selection: OutputSelection, name: str) -> tuple[int, ...]:

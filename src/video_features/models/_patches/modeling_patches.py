@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from ...errors import SettingsError, one_line_message
-from ...extraction.layers.pooling import LayerTokens, pool_layers, read_tokens
+from ...extraction.layers.pooling import LayerTokens, list_tensors, pool_layers, read_tokens
 from ...extraction.layers.positions import find_layouts
 from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...messages import Hint, Message, either
@@ -37,12 +37,11 @@ class PatchEncoder(nn.Module):
         self.model = model
         self._read_maps = read_maps
         self._selection = selection
-        self._layers, self._layouts = source
+        self._layers, self._layouts, self._uses_forward_features = source
 
     def forward(self, images: Tensor) -> Tensor:
-        forward_features = _get_forward_features(self.model)
-        if self._layers is None and forward_features is not None:
-            tokens = read_tokens(forward_features(images), self._layouts[0], self._selection)
+        if self._uses_forward_features:
+            tokens = read_tokens(_get_forward_features(self.model)(images), self._layouts[0], self._selection)
             return pool_layers([tokens], self._selection)
         if self._layers is None:
             maps = self._read_maps(self.model, images, indices=1, norm=True, stop_early=False)
@@ -64,7 +63,7 @@ def _to_tokens(maps: Tensor, prefix_tokens: Tensor | None) -> LayerTokens:
 
 def inspect_patches(
     model: Any, read_maps: FeatureMapReader, input_shape: Sequence[int], all_layers: bool
-) -> list[dict[str, Any]]:
+) -> dict[str, Any]:
     """Return the fields of the `TokenLayout` of each layer, or only of the final output, for an image (3, H, W)."""
     device = next(model.parameters()).device
     images = torch.zeros(1, *input_shape, device=device)
@@ -72,14 +71,17 @@ def inspect_patches(
     try:
         with device, torch.no_grad():
             if forward_features is not None and not all_layers:
-                return [vars(layout) for layout in find_layouts(model, images, lambda batch: [forward_features(batch)])]
+                layouts = find_layouts(model, images, lambda batch: list_tensors(forward_features(batch)))
+                if len(layouts) == 1 and len(layouts[0].grid) == 2:  # some models return only their class token
+                    return {"layouts": [vars(layouts[0])], "uses_forward_features": True}
             layers = read_maps(model, images, indices=None if all_layers else 1, norm=not all_layers, stop_early=False)
     except (AssertionError, AttributeError, TypeError, RuntimeError) as error:
         raise SettingsError(
             Message("{pool}: the model does not expose its patch tokens ({})", one_line_message(error)),
             hints=[either(Hint("leave {pool} out"), Hint("give {modules}"))],
         ) from error
-    return [
-        vars(TokenLayout(maps.shape[2:], maps.shape[1], class_tokens=[] if prefix is None else [0]))
+    layouts = [
+        TokenLayout(maps.shape[2:], maps.shape[1], class_tokens=[] if prefix is None else [0])
         for maps, prefix in layers
     ]
+    return {"layouts": [vars(layout) for layout in layouts], "uses_forward_features": False}

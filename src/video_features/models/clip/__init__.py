@@ -151,8 +151,8 @@ class Clip(FrameModel):
             check_text_library(name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:
-            layouts = _inspect_patches(name, settings, weights)
-            self._patch_source, self.dimension = select_patch_layers(layouts, settings.selection, name)
+            found = _inspect_patches(name, settings, weights)
+            self._patch_source, self.dimension = select_patch_layers(found, settings.selection, name)
         self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
     @staticmethod
@@ -264,7 +264,7 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
     return inspect_checkpoint(weights.sha256, key)
 
 
-def _inspect_patches(name: str, settings: Settings, weights: Weights) -> list[dict[str, Any]]:
+def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[str, Any]:
     """See `inspect_patches`. A custom model's architecture comes from its `weights`."""
     path, sha256 = None, ""
     if name == CUSTOM:
@@ -274,7 +274,7 @@ def _inspect_patches(name: str, settings: Settings, weights: Weights) -> list[di
     @disk_cached("open_clip_torch", "torch")
     def patch_shapes(
         architecture: str, sha256: str, key: str | None, all_layers: bool, crop_size: int | None
-    ) -> list[dict[str, Any]]:
+    ) -> dict[str, Any]:
         from .modeling_clip import inspect_clip_patches
 
         with LoadOptions(key).apply():

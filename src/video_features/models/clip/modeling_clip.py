@@ -93,7 +93,7 @@ def read_clip_maps(
 
 def inspect_clip_patches(
     name: str, architecture: str, path: Path | None, all_layers: bool, crop_size: int | None
-) -> list[dict[str, Any]]:
+) -> dict[str, Any]:
     """See `inspect_patches`. If given, the OpenAI checkpoint at `path` defines the architecture."""
     if path is not None:
         clip = load_openai(path)

@@ -100,8 +100,8 @@ class Timm(FrameModel):
         self.dimension = tuple(self.info["shape"])
         if settings.reads_patches:
             size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
-            layouts = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
-            self._patch_source, self.dimension = select_patch_layers(layouts, settings.selection, name)
+            found = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
+            self._patch_source, self.dimension = select_patch_layers(found, settings.selection, name)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -212,7 +212,7 @@ def _inspect_model(name: str) -> dict[str, Any]:
 
 
 @disk_cached("timm", "torch", unless=lambda name, *others: _is_user_registered(name))
-def _inspect_patches(name: str, all_layers: bool, size: list[int]) -> list[dict[str, Any]]:
+def _inspect_patches(name: str, all_layers: bool, size: list[int]) -> dict[str, Any]:
     from .._patches.modeling_patches import inspect_patches
     from .modeling_timm import create_empty_model, read_timm_maps
 

@@ -55,6 +55,7 @@ from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
 from ...settings.shared import get_shared
 from ...storage.locations import is_remote
+from .recomputed_outputs import differs_when_recomputed, had_guessed_layout
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
@@ -322,6 +323,9 @@ CORRECTIONS = (
     ),
     Correction(
         5, "it gave frames wrong times", lambda extractor: True, _had_guessed_times, (".asf", ".avi", ".divx", ".wmv")
+    ),
+    Correction(
+        5, "it saved another tensor, or mixed up its axes or frames", had_guessed_layout, differs_when_recomputed
     ),
     Correction(5, "it dropped the frames after the last full clip", _is_padded_tencrop, _dropped_last_frames),
     Correction(

@@ -1,0 +1,99 @@
+"""Checks a legacy output by computing its first time steps again, where its metadata cannot show a defect."""
+
+from __future__ import annotations
+
+import json
+import logging
+
+from ...extraction import Extractor, Stream
+from ...extraction.batching import Batcher
+from ...extraction.device_check import measure_difference
+from ...extraction.extractor import run_extractors
+from ...extraction.layers.selection import OutputSelection
+from ...extraction.pipeline import feed_pipelines
+from ...extraction.stream import copy_with
+from ...media import MediaSource
+from ...outputs.buffers import Staging
+from ...results import Features
+from ...runtimes.devices import CPU
+from .video_probe import VideoProbe
+
+log = logging.getLogger(__name__)
+
+NUM_COMPARED_STEPS = 3
+# Relative to the largest value. The output may come from another runtime, device or decoder.
+TOLERANCE = 5e-3
+LOW_PRECISION_TOLERANCE = 5e-2
+
+
+def had_guessed_layout(extractor: Extractor) -> bool:
+    """Whether older releases inferred from shapes which values to save, or mixed the inputs of a batch."""
+    if not extractor.streams:
+        return False
+    structure, probe = extractor.streams[0].vf_structure, extractor.streams[0].vf_model_slot.probe
+    selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
+    if probe is not None:
+        is_repeatable = bool(probe.create_signature().samples)
+        return is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
+    if extractor.feature in ("timm", "clip"):  # their layers came from the library
+        return selection.pool is not None and not selection.has_layers
+    if extractor.feature == "hf_video":  # its settings include the default pool
+        return selection.has_layers or selection.pool not in ("mean", "embedding")
+    return extractor.feature == "hf_image" and not selection.is_default
+
+
+def differs_when_recomputed(video: VideoProbe, stored: Features) -> bool:
+    """One video answers for all of its frame size, unless the values depended on the batch that they were in."""
+    slot = video.extractor.streams[0].vf_model_slot
+    if slot.probe is not None and not slot.probe.test_result.is_batch_independent:
+        return _compare(video, stored)
+    source = stored.record["source"]
+    step_shapes = [shape[1:] for shape in stored.shapes.values()]
+    frame_size = [source.get(name) for name in ("height", "width", "transposed")]
+    key = json.dumps([frame_size, step_shapes, stored.record["versions"]])
+    if key not in slot.legacy_verdicts:
+        slot.legacy_verdicts[key] = _compare(video, stored)
+    return slot.legacy_verdicts[key]
+
+
+def _compare(video: VideoProbe, stored: Features) -> bool:
+    log.info("Checking the %s features that an older release saved for %s", video.extractor.name, video.task.location)
+    with video.task.open(video.source_fps) as source:
+        current = _extract_first_steps(source, _load_copy(video.extractor))
+    if isinstance(current, Exception):
+        raise current
+    settings = video.extractor.settings
+    is_fp32 = stored.record["settings"].get("precision", "fp32") == "fp32" and not settings.tf32
+    tolerance = TOLERANCE if is_fp32 and settings.dtype != "int8" else LOW_PRECISION_TOLERANCE
+    old, new = stored[:NUM_COMPARED_STEPS], current[:NUM_COMPARED_STEPS]
+    return any(measure_difference(old.read_float32(key), new.read_float32(key)) > tolerance for key in old.values)
+
+
+def _load_copy(extractor: Extractor) -> Extractor:
+    """Load the models in plain PyTorch, apart from those with which the run may be extracting."""
+    probe = extractor.streams[0].vf_model_slot.probe
+    copied = extractor.changed(
+        streams=[_without_loaded_model(stream) for stream in extractor.streams],
+        settings=copy_with(extractor.settings, {"runtime": "torch", "precision": "fp32", "batch_size": 1}),
+        segmenter=None if extractor.segmenter is None else _load_copy(extractor.segmenter),
+    )
+    return copied.load_on(CPU if probe is None else probe.choose_device())
+
+
+def _without_loaded_model(stream: Stream) -> Stream:
+    slot = copy_with(stream.vf_model_slot, {"runner": None})
+    over = None if stream.over is None else _without_loaded_model(stream.over)
+    return copy_with(stream, {"vf_model_slot": slot, "over": over})
+
+
+def _extract_first_steps(source: MediaSource, extractor: Extractor) -> Features | Exception:
+    if extractor.segmenter is not None:
+        return run_extractors(source, [extractor])[0]
+    pipeline = extractor.create_pipeline(source, Staging(), Batcher())
+
+    def stop_if_enough(seconds: float) -> None:
+        if pipeline.num_steps >= NUM_COMPARED_STEPS:
+            pipeline.is_done = True
+
+    feed_pipelines(source, [pipeline], stop_if_enough)
+    return pipeline.finish()
