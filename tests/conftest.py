@@ -94,8 +94,8 @@ def skipping_without_symlinks() -> Iterator[None]:
 
 
 def require_libraries_of_formats(item: pytest.Item) -> None:
-    """Skip a case whose parameters name a format that this Python has no library for."""
-    words = re.findall(r"[a-z0-9]+", item.name.partition("[")[2])
+    """Skip a test whose name or parameters have a format that this Python has no library for."""
+    words = re.findall(r"[a-z0-9]+", item.name)
     for name, library in {"hdf5": "h5py", "otio": "opentimelineio"}.items():
         if name in words:
             require(library)

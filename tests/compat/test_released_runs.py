@@ -11,6 +11,7 @@ import released_runs
 from video_features.outputs.datasets.shard_files import SHARD_NAME_PATTERN
 
 from support.legacy_outputs import read_without_location
+from support.platforms import filter_formats
 from video_features import extract, iter_features, status
 
 # The mean of red and green is 8 + 7.5, and blue is 100 + 10 k in frame k. A frame lasts 40 ms.
@@ -35,7 +36,7 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 
 def test_rerun_skips_every_video(folder: Path) -> None:
-    for name in released_runs.COMMANDS:
+    for name in filter_formats(released_runs.COMMANDS):
         for is_first in (True, False):
             before = contents(folder / name)
             found = released_runs.run(name)

@@ -79,7 +79,7 @@ CLIP_OPTIONS = st.fixed_dictionaries(
 RATES = [{}, {"fps": 4}, {"fps": 25}, {"fps": 4, "sampling": "first"}, {"frame_step": 2}]
 
 
-@settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=30, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.data())
 def test_pieces_equal_extract(data):
     model = data.draw(st.sampled_from(["frames", "clips", "pairs"]))

@@ -22,6 +22,7 @@ import webdataset
 
 from plugins import colour, command
 from support.packed_datasets import SUFFIXES, check, corner, extracted, files, videos
+from support.platforms import filter_formats
 from support.s3_server import s3
 from video_features import (
     OutputError,
@@ -121,7 +122,9 @@ def test_formats_convert_into_each_other(dtype: str, tmp_path: Path) -> None:
     given = videos(4)
     before = tmp_path / "first"
     extracted(given, before, "numpy", dtype=dtype)
-    for number, format in enumerate(("parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pickle", "npy")):
+    for number, format in enumerate(
+        filter_formats(["parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pickle", "npy"])
+    ):
         after = tmp_path / f"{number} {format}"
         assert {outcome.status for outcome in convert(before, format, after)} == {"done"}
         assert {outcome.status for outcome in convert(before, format, after)} == {"skipped"}
@@ -268,7 +271,7 @@ def test_unsupported_feature_is_refused_before_extraction(tmp_path: Path) -> Non
     with pytest.raises(SettingsError, match=r"parquet cannot hold raft: outputs of varying size.*hdf5 or webdataset"):
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_parquet", device="cpu")
     with pytest.raises(SettingsError, match="preview needs a format with files per video"):
-        extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_hdf5", preview=True, device="cpu")
+        extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_webdataset", preview=True, device="cpu")
 
 
 @pytest.mark.slow

@@ -59,10 +59,10 @@ def test_foreign_files_are_kept(tmp_path: Path) -> None:
 def test_shard_of_a_newer_version_is_neither_read_nor_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
         newer.setattr(shard_index, "SHARD_INDEX_VERSION", 2)
-        extracted(videos(2), tmp_path, "hdf5")
+        extracted(videos(2), tmp_path, "safetensors")
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.h5")}
     with pytest.raises(Exception, match="written by a newer version of video_features"):
-        extracted(videos(1, start=5), tmp_path, "hdf5")
+        extracted(videos(1, start=5), tmp_path, "safetensors")
     assert {path: path.read_bytes() for path in tmp_path.rglob("*.h5")} == before
 
 
@@ -153,7 +153,7 @@ def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
 
 def test_two_formats_in_one_folder_do_not_mix(tmp_path: Path) -> None:
     extract_without_packing(videos(3), tmp_path, "parquet")
-    extracted(videos(3), tmp_path, "hdf5")
+    extracted(videos(3), tmp_path, "safetensors")
     extracted(videos(3), tmp_path, "parquet")
     assert files(tmp_path) == ["colour/colour-00000.h5", "colour/colour-00000.parquet"]
 

@@ -194,6 +194,7 @@ def test_table_is_saved_to_and_read_from_object_storage():
 
 def test_timeline_takes_a_missing_rate_and_end_from_the_video(tmp_path):
     video = write_video(tmp_path / "a.mp4", gray_frames(20), fps=Fraction(10))
+    require("opentimelineio")
     SegmentTable([SegmentRow(str(video), 0.5)]).save(tmp_path / "table.otio")
     (clip,) = require("opentimelineio").adapters.read_from_file(str(tmp_path / "table.otio")).find_clips()
     start, duration = clip.source_range.start_time, clip.source_range.duration

@@ -79,6 +79,7 @@ def test_words_are_saved_resumed_and_converted(format: str, recordings: list[Pat
 
 
 def test_other_libraries_read_the_words(recordings: list[Path], tmp_path: Path) -> None:
+    h5py = require("h5py")
     for format in FORMATS:
         transcribe(recordings, tmp_path / format, format)
     words = WORDS["talk"]
@@ -87,7 +88,7 @@ def test_other_libraries_read_the_words(recordings: list[Path], tmp_path: Path) 
     assert [text for (text,) in duckdb.sql(query).fetchall()] == words
     table = lance.dataset(tmp_path / "lance/speech/speech.lance").to_table(filter="video = 'talk'")
     assert table["text"].to_pylist() == words
-    with require("h5py").File(next(tmp_path.glob("hdf5/speech/*.h5"))) as file:
+    with h5py.File(next(tmp_path.glob("hdf5/speech/*.h5"))) as file:
         assert file["videos/talk/texts"].asstr()[()].tolist() == words
     arrays = safetensors.numpy.load_file(next(tmp_path.glob("safetensors/speech/*.safetensors")))
     assert json.loads(arrays["talk/texts"].tobytes()) == words

@@ -19,6 +19,7 @@ import pytest
 from plugins import colour
 from support.media_files import tones, write_audio, write_video
 from support.numbered_frames import cut_before, numbered, read_index
+from support.platforms import filter_formats
 from video_features import SettingsError, Video, extract, load_features, plan
 from video_features.extraction import Window
 from video_features.settings import ClipSettings, FrameSettings
@@ -96,7 +97,9 @@ def random_settings(rng: random.Random, kind: str, table: Path) -> dict[str, Any
         "per": [None, None, None, "shot", "shot-middle"],
         "dtype": [None, None, "float16", "int8"],
         "batch_size": [None, 1, 7],
-        "on_extraction": ["save_numpy", "save_numpy", "save_pickle", "save_safetensors", "save_hdf5", "save_parquet"],
+        "on_extraction": filter_formats(
+            ["save_numpy", "save_numpy", "save_pickle", "save_safetensors", "save_hdf5", "save_parquet"]
+        ),
     }
     if kind in ("frames", "pairs"):
         choices |= {"extraction_fps": [None, None, None, 1, 7.5, 25, 40], "extraction_total": [None, None, 1, 3, 20]}

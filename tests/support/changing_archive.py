@@ -35,6 +35,7 @@ from plugins import colour
 from support import file_systems
 from support.file_calls import before_file_calls, make_error
 from support.media_files import write_video
+from support.platforms import filter_formats
 from video_features import (
     OutputError,
     SettingsError,
@@ -55,7 +56,7 @@ from video_features.runtimes.thread_pools import get_thread_pools
 from video_features.storage.disk_cache import cache_folder
 from video_features.viewer.folder_contents import FolderContents
 
-FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
+FORMATS = filter_formats(["numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance"])
 FOLDERS = ("cat", "dog", "dog/young")
 NAMES = ("a.avi", "b.avi", "a.AVI", "c.avi", "d.avi")
 CHANGES = ("add", "add", "rename", "change_case", "move", "copy", "touch", "replace", "delete", "move_root", "move_all")

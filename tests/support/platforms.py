@@ -8,6 +8,7 @@ import os
 import platform
 import signal
 import sys
+from collections.abc import Iterable
 from importlib.metadata import version
 from types import ModuleType
 
@@ -52,6 +53,11 @@ def require(library: str) -> ModuleType:
     if lags_behind(library):
         pytest.skip(f"{library} has no wheel for Python {platform.python_version()}", allow_module_level=True)
     return importlib.import_module(library)
+
+
+def filter_formats(names: Iterable[str]) -> list[str]:
+    """Leave out HDF5 if this Python has no h5py, for a test that goes through several formats."""
+    return [name for name in names if "hdf5" not in name or not lags_behind("h5py")]
 
 
 def skip_on_windows(reason: str) -> pytest.MarkDecorator:

@@ -45,7 +45,7 @@ UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that `infer_shapes` replaces
 RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
 REMOVED_FIELDS = {"margin": 0, "usual_length": None, "generate": None, "collate_at": None}
 # These are now `vf_structure` and `vf_parts`, unless a plug-in has its own.
-LEGACY_DEFAULTS = {**REMOVED_FIELDS, "structure": ModelStructure(), "parts": {}}
+LEGACY_DEFAULTS: dict[str, Any] = {**REMOVED_FIELDS, "structure": ModelStructure(), "parts": {}}
 
 T = TypeVar("T")
 

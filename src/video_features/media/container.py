@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Before version 19, PyAV by default refuses a file with a tag that is not UTF-8.
-LENIENT_TAGS: dict[str, Any] = {"metadata_errors": "replace"} if int(av.__version__.partition(".")[0]) < 19 else {}
 # An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If that has an `av_options` method, the
 # method supplies extra arguments for `av.open`.
 AvInput = str | IO[bytes]
@@ -147,7 +145,7 @@ class Container:
             options = self._file.av_options()
         file = str(self._file) if isinstance(self._file, str) else self._file  # PyAV takes no subclass of str
         try:
-            return av.open(file, mode="r", hwaccel=hwaccel, **LENIENT_TAGS, **options)
+            return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
         except (*FFMPEG_ERRORS, ValueError) as error:
             if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
                 raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error

@@ -59,7 +59,7 @@ def select_audio_stream(container: Container, selector: str | None) -> Any:
 
 def needs_pillow(container: Container) -> bool:
     """Return True for images that FFmpeg cannot decode completely: animated WebP, and tiled AVIF or HEIC."""
-    if container.format.startswith("webp_"):  # webp_pipe or, since PyAV 19, webp_anim
+    if container.format == "webp_pipe":
         head = container.read_first_bytes(21)  # up to the flags of the first chunk
         return head[12:16] == b"VP8X" and len(head) == 21 and bool(head[20] & WEBP_ANIMATION_FLAG)
     streams = container.handle.streams.video

@@ -77,7 +77,7 @@ def test_other_subtitles_are_kept_unless_overwritten(tmp_path: Path) -> None:
 @pytest.mark.parametrize("format", ["csv", "json", "parquet"])
 def test_sentences_and_words_are_segment_tables(format: str, tmp_path: Path) -> None:
     video = transcribe(tmp_path, SPOKEN)
-    transcribe(tmp_path, SPOKEN, on_extraction="hdf5")  # a second copy adds no rows
+    transcribe(tmp_path, SPOKEN, on_extraction="safetensors")  # a second copy adds no rows
     transcribe(tmp_path, [SILENCE], "silent")
     for per in ("sentence", "word") if format == "parquet" else [None]:
         assert {outcome.status for outcome in convert(tmp_path / "index", format, tmp_path, per=per)} == {"done"}

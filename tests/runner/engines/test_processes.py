@@ -17,6 +17,7 @@ import pytest
 from plugins import command, install
 from support.changing_archive import encode, get_color
 from support.media_files import gray_frames, write_video
+from support.platforms import require
 from support.waiting import wait_until
 from video_features import VideoFeaturesError, extract, iter_features, load
 from video_features.models import registry
@@ -113,6 +114,7 @@ def test_large_embeddings_are_returned_from_a_process(videos: dict[str, Path], t
     model = {"model_name": "tf_efficientnet_lite0", "pool": "tokens", "layer": 3, "runtime": "torch"}
     paths = [videos["a"], videos["b"]]
     expected = [outcome.features for outcome in extract(paths, "timm", device="cpu", **model)]
+    require("h5py")
     run = {"device": "cpu", "isolate": True, "output_path": tmp_path, "on_extraction": "save_hdf5"}
     outcomes = list(extract(paths, "timm", **run, **model))
     for outcome, features in zip(outcomes, expected, strict=True):

@@ -29,7 +29,7 @@ from ...errors import MediaError
 from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
-from ..container import LENIENT_TAGS, MP4, iter_packets
+from ..container import MP4, iter_packets
 from ..file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, FileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at
 from ..rendering.alpha import has_webm_alpha
@@ -279,7 +279,7 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
                         packet.stream, packet.pts, packet.dts = stream, ticks, ticks
                         ticks += packet.duration or 1
                         output.mux(packet)
-            with av.open(f"file:{scratch}", **LENIENT_TAGS) as copy:
+            with av.open(f"file:{scratch}", metadata_errors="replace") as copy:
                 streams = [*copy.streams.video, *copy.streams.audio]
                 detach_custom_layouts(copy)
                 packets = _read_first_packets(copy, streams)

@@ -27,7 +27,7 @@ DEFAULT_WEBP_FRAME_SECONDS = Fraction(1, 10)  # what browsers use for a duration
 
 def open_with_pillow(container: Container, identity: Identity, segment: Segment | None) -> Animation:
     """Close a container for which `needs_pillow` is True, and open its file with Pillow."""
-    is_webp = container.format.startswith("webp_")
+    is_webp = container.format == "webp_pipe"
     open_image = PIL.Image.open if is_webp else _get_tiled_image_opener(container, identity)
     with close_on_error(container.detach_file()) as file:
         # A tiled image lasts one second, like an untiled one in FFmpeg.
