@@ -1,6 +1,7 @@
 """What the probe finds out about a user's model, and the outputs and settings that such a model gets."""
 
 import argparse
+import json
 import random
 import sys
 from pathlib import Path
@@ -138,6 +139,11 @@ def test_model_with_a_warning_still_resumes(function, settings, warning, caplog)
     assert warning in caplog.text
 
 
+def test_selected_modules_are_normalized():
+    values = load(make_module(), modules=["0", "1"], normalize=True, **CPU).extract(FRAMES, source_fps=4).values
+    assert_close(values["0"], nn.functional.normalize(make_module()[0](PIXELS / 255).mean((2, 3))))
+
+
 def test_ordinary_transform_gets_no_warning(caplog):
     embed(Apply(mean_color), transform=v2.Compose([v2.RandomHorizontalFlip(0), v2.Resize(8)]), stack_size=4)
     assert "WARNING" not in caplog.text
@@ -166,6 +172,30 @@ def test_rounding_is_no_change(format):
     for gain, status in [("1", "done"), ("1.0001", "skipped"), ("1.01", "failed")]:
         Path("gain.txt").write_text(gain)
         assert save(model, format=format).status == status
+
+
+@pytest.mark.parametrize(
+    ("function", "settings", "factor", "defect"),
+    [
+        (mean_color, {}, 1, None),
+        (mean_color, {}, 1.002, "OpenVINO"),
+        (lambda batch: batch.flatten(2).argmax(2), {"dtype": "float16"}, 1, None),
+        (lambda batch: batch.flatten(2).argmax(2) + 60_000, {"dtype": "float16"}, 1, "integers"),
+    ],
+)
+def test_legacy_output_is_kept_and_reported_once_if_wrong(function, settings, factor, defect):
+    save(Apply(function), **settings)
+    sidecar, array = Path("out/module/frames_module.json"), Path("out/module/frames_module.npy")
+    np.save(array, (np.load(array) * factor).astype(settings.get("dtype", "float32")))
+    record = json.loads(sidecar.read_text())
+    del record["signatures"], record["checksums"]
+    record["versions"]["video_features_revision"] = "4"
+    record["runtime"]["module"] = "openvino 2026.4 fp32 on cpu"
+    record["bytes"][array.name] = array.stat().st_size
+    sidecar.write_text(json.dumps(record))
+    first, second = (save(Apply(function), **settings) for _ in range(2))
+    assert (first.status, second.status, second.warnings) == ("skipped", "skipped", ())
+    assert [defect in warning for warning in first.warnings] == ([True] if defect else [])
 
 
 def test_dry_run_downloads_nothing_for_the_probe():

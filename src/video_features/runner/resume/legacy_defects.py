@@ -55,7 +55,12 @@ from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
 from ...settings.shared import get_shared
 from ...storage.locations import is_remote
-from .recomputed_outputs import differs_when_recomputed, had_guessed_layout
+from .recomputed_outputs import (
+    differs_when_recomputed,
+    had_guessed_layout,
+    had_wrong_conversion,
+    is_repeatable_custom_model,
+)
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
@@ -129,6 +134,19 @@ def _had_guessed_times(probe: VideoProbe, features: Features) -> bool:
         if not isinstance(track, VideoFileTrack):
             return False
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
+
+
+def _returns_integers(extractor: Extractor) -> bool:
+    return any(stream.vf_integer_dtypes for stream in extractor.streams)
+
+
+def _has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
+    dtype = probe.extractor.settings.dtype
+    if dtype == "int8":
+        return True
+    largest_exact = 2 ** (np.finfo(dtype).nmant + 1)
+    keys = [key for stream in probe.extractor.streams for key in stream.vf_integer_dtypes]
+    return any(np.abs(features.read_float32(key)).max() >= largest_exact for key in keys)
 
 
 def _had_reference_padding(extractor: Extractor) -> bool:
@@ -327,6 +345,8 @@ CORRECTIONS = (
     Correction(
         5, "it saved another tensor, or mixed up its axes or frames", had_guessed_layout, differs_when_recomputed
     ),
+    Correction(5, "its conversion to OpenVINO was inexact or stale", is_repeatable_custom_model, had_wrong_conversion),
+    Correction(5, "it rounded the model's integers", _returns_integers, _has_rounded_integers),
     Correction(5, "it dropped the frames after the last full clip", _is_padded_tencrop, _dropped_last_frames),
     Correction(
         5,

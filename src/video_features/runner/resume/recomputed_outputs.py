@@ -14,6 +14,7 @@ from ...extraction.pipeline import feed_pipelines
 from ...extraction.stream import copy_with
 from ...media import MediaSource
 from ...outputs.buffers import Staging
+from ...outputs.provenance import ARCHITECTURE_KEY, get_library_versions
 from ...results import Features
 from ...runtimes.devices import CPU
 from .video_probe import VideoProbe
@@ -24,6 +25,7 @@ NUM_COMPARED_STEPS = 3
 # Relative to the largest value. The output may come from another runtime, device or decoder.
 TOLERANCE = 5e-3
 LOW_PRECISION_TOLERANCE = 5e-2
+CONVERSION_TOLERANCE = 5e-4  # for the same pixels. It is also the rounding of float16
 
 
 def had_guessed_layout(extractor: Extractor) -> bool:
@@ -42,21 +44,35 @@ def had_guessed_layout(extractor: Extractor) -> bool:
     return extractor.feature == "hf_image" and not selection.is_default
 
 
-def differs_when_recomputed(video: VideoProbe, stored: Features) -> bool:
+def is_repeatable_custom_model(extractor: Extractor) -> bool:
+    signature = extractor.streams[0].vf_model_slot.signature if extractor.streams else None
+    return signature is not None and bool(signature.samples)
+
+
+def had_wrong_conversion(video: VideoProbe, stored: Features) -> bool:
+    """A conversion could resize with another filter, or be that of earlier code."""
+    if not any(name.startswith("openvino") for name in stored.record.get("runtime", {}).values()):
+        return False
+    old, new = stored.record["versions"], get_library_versions()
+    has_same_pixels = all(old.get(name) == new.get(name) for name in ("av", "pillow", ARCHITECTURE_KEY))
+    return differs_when_recomputed(video, stored, CONVERSION_TOLERANCE if has_same_pixels else TOLERANCE)
+
+
+def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: float = TOLERANCE) -> bool:
     """One video answers for all of its frame size, unless the values depended on the batch that they were in."""
     slot = video.extractor.streams[0].vf_model_slot
     if slot.probe is not None and not slot.probe.test_result.is_batch_independent:
-        return _compare(video, stored)
+        return _compare(video, stored, tolerance)
     source = stored.record["source"]
     step_shapes = [shape[1:] for shape in stored.shapes.values()]
     frame_size = [source.get(name) for name in ("height", "width", "transposed")]
-    key = json.dumps([frame_size, step_shapes, stored.record["versions"]])
+    key = json.dumps([frame_size, step_shapes, stored.record["versions"], stored.record.get("runtime"), tolerance])
     if key not in slot.legacy_verdicts:
-        slot.legacy_verdicts[key] = _compare(video, stored)
+        slot.legacy_verdicts[key] = _compare(video, stored, tolerance)
     return slot.legacy_verdicts[key]
 
 
-def _compare(video: VideoProbe, stored: Features) -> bool:
+def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:
     log.info("Checking the %s features that an older release saved for %s", video.extractor.name, video.task.location)
     with video.task.open(video.source_fps) as source:
         current = _extract_first_steps(source, _load_copy(video.extractor))
@@ -64,7 +80,8 @@ def _compare(video: VideoProbe, stored: Features) -> bool:
         raise current
     settings = video.extractor.settings
     is_fp32 = stored.record["settings"].get("precision", "fp32") == "fp32" and not settings.tf32
-    tolerance = TOLERANCE if is_fp32 and settings.dtype != "int8" else LOW_PRECISION_TOLERANCE
+    if not is_fp32 or settings.dtype == "int8":
+        tolerance = LOW_PRECISION_TOLERANCE
     old, new = stored[:NUM_COMPARED_STEPS], current[:NUM_COMPARED_STEPS]
     return any(measure_difference(old.read_float32(key), new.read_float32(key)) > tolerance for key in old.values)
 
