@@ -147,16 +147,24 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
     """For one of `SCANNABLE_FORMATS`, return the times of its packets if each should yield one frame, or else None."""
     if track.container.format not in SCANNABLE_FORMATS or track.codec in HIDDEN_FRAME_CODECS:
         return None
-    always_has_delay = track.codec in ("mpeg1video", "mpeg2video")  # so FFmpeg reports B-frames where there are none
     packets = None
     with log_and_ignore(FFMPEG_ERRORS, log, "Decoding to find the frame times"), track.reopen() as reopened:
-        packets = build_packet_index(reopened, trusts_order=always_has_delay)
+        packets = build_packet_index(reopened, trusts_order=True)
     if packets is None or not packets.can_skip_gops or not _has_intact_ends(track, packets):
         return None
-    lacks_pts = track.stream.codec_context.has_b_frames and packets.pts == packets.dts
-    if lacks_pts or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES or track.lacks_bytes():
+    if _may_lack_pts(track, packets) or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES or track.lacks_bytes():
         return None
     return packets.frame_times(track)
+
+
+def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
+    """A codec may allow B-frames and have none. Its PTS then follow the DTS by the decoder's whole delay."""
+    if not are_pts_in_decoding_order(track.stream, list(packets.pts)):
+        return False
+    delay = track.stream.codec_context.reorder_depth  # in frames
+    # In place of missing PTS, FFmpeg also assumes a delay of one frame. For MPEG-1 and 2, it parses their order.
+    may_be_assumed = delay == 1 and track.codec not in ("mpeg1video", "mpeg2video")
+    return may_be_assumed or packets.pts[:1] != packets.dts[delay : delay + 1]
 
 
 def _get_index_of_frames(track: VideoFileTrack) -> PacketIndex | None:
