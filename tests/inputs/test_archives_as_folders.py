@@ -235,6 +235,8 @@ def test_demo_does_not_hide_archives(caplog: pytest.LogCaptureFixture) -> None:
     (warning,) = caplog.messages
     assert "1 archive (videos.zip), 1 unsupported archive (more.7z)" in warning
     assert 'pattern="*.zip"' in warning and "7z x" in warning
+    run("data", recursive=True, pattern="*.avi")
+    assert "1 archive (videos.zip);" in caplog.messages[1]
     run("data", recursive=True, pattern="*.zip")
     assert levels() == {"assets/demo": 1, "a": 2}
     assert "1 nested archive (inner.tar)" in caplog.text
@@ -374,3 +376,14 @@ def test_episodes_of_images_in_parquet() -> None:
     }
     pq.write_table(table.drop_columns("episode_index"), "joined.parquet")
     assert "not one video" in run("joined.parquet", source_fps=1)[0].reason
+
+
+def test_name_in_two_archives_is_not_picked_silently(caplog: pytest.LogCaptureFixture) -> None:
+    run([write_archive(f"{split}.zip", {"clips/a.avi": video(k)}) for k, split in enumerate(["test", "train"])])
+    assert load_level("train/clips/a") == 1 and not caplog.text
+    assert load_level("clips/a") == 0 and "'clips/a' fits several videos" in caplog.text
+
+
+def test_archive_of_frames_leaves_nothing_out(caplog: pytest.LogCaptureFixture) -> None:
+    run(write_archive("walk.tar", {"1.png": image(2), "2.png": image(2)}), source_fps=1)
+    assert levels() == {"walk": 2} and not caplog.text

@@ -237,7 +237,7 @@ class _MemberScan:
             folders = {posixpath.dirname(member.name) for member in files.values()}
             candidates = [folder for folder in self._archive.frame_folders if folder in folders]
             for name in _select_frame_folders(self._archive, candidates, self._selector):
-                self._inputs.append(PurePosixPath(f"{name}/".removeprefix(self._prefix)))
+                self._inputs.append(PurePosixPath(name).relative_to(self._prefix))
                 yield join_member_path(self._location, name)
 
     def list_files(self) -> dict[PurePosixPath, Member]:

@@ -77,7 +77,7 @@ def expand_path(
             if not inputs or not os.path.isdir(inputs[0]):  # noqa: PTH112  # never raises
                 _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
             return _without_outputs(path, inputs, output_path) if inputs else None
-        inputs = _glob(path, Glob(pattern, recursive=recursive))
+        inputs = _glob(path, Glob(pattern, recursive=recursive), applies_to_members=True)
         if not inputs and not has_archive_suffix(pattern):  # it may be meant for the members of archives
             files = FolderWalk(path, Glob(None, recursive=recursive), output_path, warns=False).files
             if not any(file.suffix.lower() in MEDIA_SUFFIXES for file in files):
@@ -280,7 +280,7 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
                 return
 
 
-def _glob(folder: Path, pattern: Glob) -> list[Path]:
+def _glob(folder: Path, pattern: Glob, *, applies_to_members: bool = False) -> list[Path]:
     """Return the matching files or, if none of them is a media file, the matching folders of frames."""
     walk = FolderWalk(folder, pattern)
     files = walk.skipped.select_footage(without_text_files(walk.files, walk.skipped))
@@ -289,6 +289,8 @@ def _glob(folder: Path, pattern: Glob) -> list[Path]:
     if any(path.suffix.lower() in MEDIA_SUFFIXES for path in files):  # next to videos, images may be thumbnails
         if ANY_DEPTH not in pattern.parts:
             _warn_skipped_frame_folders(folder, sorted(folders))
+        if applies_to_members:
+            report_left_out(folder, _find_archives(walk.other_archives), [])
         return sorted(files)
     frame_folders = sorted(filter(_contains_frames, folders))
     if frame_folders:

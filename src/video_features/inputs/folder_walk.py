@@ -19,6 +19,7 @@ from ..media.image_series import compile_template
 from ..media.source_paths import stat_source
 from ..messages import Message
 from ..storage.locations import Location, absolute_path
+from ..storage.member_paths import has_archive_suffix
 from .skip_rules import SkippedEntries, find_path_rule, find_rule
 
 log = logging.getLogger(__name__)
@@ -98,6 +99,7 @@ class FolderWalk:
     Attributes:
         files: The matching files.
         folders: The matching folders.
+        other_archives: The archives beside them, which the pattern does not match.
         skipped: What the skip rules have left out.
         errors: Why some folders could not be listed.
     """
@@ -106,6 +108,7 @@ class FolderWalk:
         self._warns = warns
         self.files: list[Path] = []
         self.folders: list[Path] = []
+        self.other_archives: list[Path] = []
         self.skipped = SkippedEntries(pattern.parts)
         self.errors: list[OSError] = []
         self._pattern = pattern
@@ -141,6 +144,8 @@ class FolderWalk:
             after = self._pattern.advance(positions, entry.name, is_folder=is_folder)
             is_matching_file = self._pattern.is_complete(after) and not self._pattern.is_for_folders
             if not (after if is_folder else is_matching_file):
+                if not is_folder and is_at_name and has_archive_suffix(entry.name) and not entry.name.startswith("."):
+                    self.other_archives.append(folder / entry.name)
                 continue
             path = folder / entry.name
             is_output_folder = is_folder and absolute_path(path) == self._outputs

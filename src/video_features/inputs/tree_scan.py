@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
-from pathlib import Path, PurePath
+from pathlib import Path, PurePath, PurePosixPath
 from typing import IO
 
 from ..errors import MediaError, escape_unprintable, pluralize
@@ -89,7 +89,10 @@ def report_left_out(root: Location, files: Mapping[PathT, FileKind], inputs: Col
         hints.append(suggest_unpacking(min(unreadable).name if is_remote(displayed) else str(min(unreadable))))
     if frame_folders and (outer is not None or not is_remote(displayed)):  # object storage has no folders to read
         counts.append(_describe(frame_folders, "image folder"))
-        hints.append(Hint("{pattern} reads folders of frames", pattern="**/"))
+        if outer is not None and not outer.name and frame_folders == {PurePosixPath()}:  # its path is the archive's
+            hints.append(suggest_unpacking(displayed))
+        else:
+            hints.append(Hint("{pattern} reads folders of frames", pattern="**/"))
     if counts:
         log.warning(Message("{}: skipped what may hold videos: {}", displayed, ", ".join(counts), hints=hints))
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import IO, Literal
 
 from .._utils.logs import log_and_ignore
-from ..storage.member_paths import PART_NAME, find_archive_format, has_archive_suffix
+from ..storage.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
 from .checks.placeholders import describe_pointer
 from .image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, PLAYLIST_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 
@@ -85,7 +85,7 @@ def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
     if VIDEO_SIGNATURE.match(head):
         return "video"
     # With a suffix of its own, a ZIP file is a document or a checkpoint.
-    may_be_archive = not suffix or PART_NAME.search(name) is not None
+    may_be_archive = not suffix or FIRST_PART_END.search(name) is not None
     return "archive" if may_be_archive and find_archive_format(head) else "other"
 
 

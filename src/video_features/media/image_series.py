@@ -16,6 +16,7 @@ from typing import NamedTuple
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
 SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
 MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
+MAX_LISTED_SAMPLES = 5  # a shard has thousands
 MAX_COMPARED_SERIES = 100
 # A short number within one of these is a day, an hour or a second, and not a camera.
 DATE_OR_TIME = re.compile(
@@ -61,7 +62,7 @@ def find_overlapping_series(names: Sequence[str]) -> list[str]:
 
 
 def _find_samples(names: Sequence[str]) -> list[str]:
-    """Return a template for each of several WebDataset samples. Unlike times, their numbers count from 0 or 1."""
+    """Return the first templates of several WebDataset samples. Unlike times, their numbers count from 0 or 1."""
     numbers = defaultdict[tuple[str, str], list[str]](list)
     for match in filter(None, map(SAMPLE_FRAME.fullmatch, names)):
         numbers[match["prefix"], match["suffix"]].append(match["number"])
@@ -75,7 +76,7 @@ def _find_samples(names: Sequence[str]) -> list[str]:
             return []
         if len(digits) > 1:
             templates.append(_format_template(prefix, width, suffix))
-    return templates if len(templates) > 1 else []
+    return templates[:MAX_LISTED_SAMPLES] if len(templates) > 1 else []
 
 
 def _format_template(prefix: str, width: int, suffix: str) -> str:

@@ -27,6 +27,7 @@ TAR_MEMBER = re.compile(rf"(?i)\.{TAR_EXTENSION}[/\\]")
 # The counters of `split` and of 7-Zip, as in `videos-00`, `videos.zip.001` and `videos_partaa`
 PART_NAME = re.compile(r"[._-](?:part)?(\d+|[a-z]{2,3})$")
 FIRST_COUNTER = r"(?:part)?(?:0*[01]|aaa?)(?=[/\\]|$)"
+FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")  # also without a separator, which has to be joined first
 ARCHIVE_END = re.compile(rf"[._-](?:(?<=\.){ARCHIVE_EXTENSION}|{FIRST_COUNTER})")  # a common start is found faster
 
 HEADER_BYTES = 512
@@ -142,6 +143,9 @@ def find_archive_format(head: bytes) -> tuple[str, str] | None:
 
 def suggest_unpacking(path: str) -> str:
     name = os.path.basename(path).lower()  # noqa: PTH119  # also of a URL
+    if FIRST_PART_END.search(name) and not name.endswith((".001", ".z01")):  # 7-Zip joins its own volumes
+        prefix = escape_unprintable(shell_quote(FIRST_PART_END.sub("", path)))
+        return f"join the parts with `cat {prefix}* > joined`, and unpack that"
     command = ["7z", "x"]
     if re.search(rf"\.{TAR_EXTENSION}", name):
         command = ["tar", "-xf"]

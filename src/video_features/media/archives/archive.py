@@ -144,7 +144,9 @@ class Archive:
                 raise MediaError(f"{location}: an empty file")
             return PackedVideo(self.file, name, [member], is_sequential=self.is_sequential, has_key=self._has_key(name))
         if self.damage and not (name and self.has(name)):
-            raise MediaError(f"{location}: the archive is {self.damage}")
+            may_be_part = not self.file.parts and "part" in Path(location).name
+            hints = ["if it is one part of a split archive, join all parts with `cat`"] if may_be_part else []
+            raise MediaError(f"{location}: the archive is {self.damage}", hints=hints)
         if not name:
             name = self._find_only_frame_folder(location)
         if not self.has(name):

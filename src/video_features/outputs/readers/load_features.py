@@ -29,9 +29,9 @@ from .discovery import (
     list_outputs_of_file,
 )
 from .index import OutputIndex, open_index, prefer_entire_videos, warn_if_changed
-from .namesakes import find_namesake, has_shared_key
+from .namesakes import find_namesake, fits_other_members
 from .saved_videos import SavedVideo, drop_copies
-from .video_names import is_sample_key, list_likely_output_names
+from .video_names import list_likely_output_names
 
 if TYPE_CHECKING:
     import torch
@@ -119,7 +119,7 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
     for outputs in iter_named_outputs(location, list_likely_output_names(video), feature):
         match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
-        if any(is_sample_key(video, one.path) and has_shared_key(location, one.path) for one in match.videos):
+        if any(fits_other_members(location, video, one.path) for one in match.videos):
             break
         # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
         if match.is_exact and not any(saved_video.looks_changed for saved_video in match.videos):

@@ -10,16 +10,19 @@ from __future__ import annotations
 
 import logging
 import os
+import posixpath
 from collections import Counter
-from pathlib import Path, PureWindowsPath
+from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
 from ...storage.locations import Location
+from ...storage.member_paths import split_member_path
 from ..formats import SIDECAR_SUFFIX
 from .base import SavedOutput
 from .discovery import list_outputs
 from .sidecar_outputs import SidecarOutput, read_sidecar
+from .video_names import is_sample_key
 
 log = logging.getLogger(__name__)
 
@@ -28,7 +31,7 @@ LARGE_FOLDER_FILES = 1000  # a folder with more is searched once per process
 MAX_RELISTED_VIDEOS = 50
 
 _large_folders: dict[Path, dict[str, str]] = {}
-_key_counts: dict[Location, Counter[str]] = {}
+_member_name_counts: dict[Path, Counter[str]] = {}
 
 
 def find_namesake(output: SavedOutput) -> SavedOutput | None:
@@ -62,16 +65,32 @@ def _find_nested_sidecars(folder: Path) -> dict[str, str]:
     return subfolders
 
 
-def has_shared_key(root: Location, path: str) -> bool:
-    """Return whether a member's WebDataset key is also that of another video. A large folder is listed only once."""
-    root = root.absolute() if isinstance(root, Path) else root
-    counts = _key_counts.get(root)
+def fits_other_members(root: Location, name: str, path: str) -> bool:
+    """Return whether a name of the member at `path` also fits others that `find_namesake` would miss.
+
+    Those are further views of a WebDataset sample, and `clips/a` in another archive. A large folder is listed once.
+    """
+    is_plain_name = "/" not in name and "." not in Path(path).stem
+    names = _list_member_names(path)
+    if not isinstance(root, Path) or is_plain_name or not names:
+        return False
+    if is_sample_key(name, path):  # with -r, it may start with the archive's folders
+        name = min(names, key=len)
+    if name not in names:
+        return False
+    counts = _member_name_counts.get(root.absolute())
     if counts is None:
-        counts = Counter(map(_get_key, {output.entry.path for output in list_outputs(root)}))
-        if counts.total() > MAX_RELISTED_VIDEOS:
-            _key_counts[root] = counts
-    return counts[_get_key(path)] > 1
+        paths = {output.entry.path for output in list_outputs(root)}
+        counts = Counter(name for path in paths for name in _list_member_names(path))
+        if len(paths) > MAX_RELISTED_VIDEOS:
+            _member_name_counts[root.absolute()] = counts
+    return counts[name] > 1
 
 
-def _get_key(path: str) -> str:
-    return PureWindowsPath(path).name.partition(".")[0]  # with either separator
+def _list_member_names(path: str) -> set[str]:
+    """Return `clips/a.left.mp4`, `clips/a.left` and `clips/a` for such a member, and nothing for a plain file."""
+    member = split_member_path(path)
+    if member is None:
+        return set()
+    folder, file_name = posixpath.split(member.name)
+    return {member.name, posixpath.splitext(member.name)[0], posixpath.join(folder, file_name.partition(".")[0])}
