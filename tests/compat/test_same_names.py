@@ -11,7 +11,7 @@ import pytest
 
 from plugins import colour
 from support.media_files import gray_frames, write_video
-from video_features import extract, iter_features, load_features
+from video_features import SettingsError, extract, iter_features, load_features
 from video_features._utils.plugins import warn_shadowed_builtin
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats
@@ -73,3 +73,12 @@ def test_installed_plugins_win_with_a_warning(tmp_path: Path, caplog: pytest.Log
     file = tmp_path / "out" / "slowfast" / "a_slowfast.safetensors"
     for features in (load_features(file), load_features(tmp_path / "out"), *iter_features(tmp_path / "out")):
         np.testing.assert_allclose(features.values["slowfast"][:, 0], [16, 22, 28, 34], atol=2)
+
+
+def test_plugin_keeps_its_pt_files(tmp_path: Path) -> None:
+    (tmp_path / "site" / "own_safetensors.py").write_text(FORMAT.replace('".safetensors"', '".pt"'))
+    video, given = write_video(tmp_path / "a.mp4", gray_frames(4)), {"device": "cpu", "output": tmp_path / "out"}
+    assert extract(video, "slowfast", format="safetensors", **given).run().done == 1
+    np.testing.assert_allclose(load_features(tmp_path / "out").embeddings[:, 0], [16, 22, 28, 34], atol=2)
+    with pytest.raises(SettingsError, match=r"plug-in also writes \.pt files"):
+        extract(video, "slowfast", format="pt", **given).run()

@@ -18,7 +18,7 @@ FRAME_PAIRS = Window(size=2, step=1)
 
 
 @dataclass(frozen=True, kw_only=True)
-class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "mean", "std")):
+class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.STEPS, Group.SKIPPING), "mean", "std")):
     """Settings of optical flow features. N frames yield N − 1 flow fields (2, H, W): x and y displacement in pixels."""
 
     side_size: int | None = setting(
@@ -42,11 +42,6 @@ class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.ST
     preview: bool = setting(
         False, "Also write a preview video that shows each frame above its color-coded flow.", changes_values=False
     )
-    # Flow needs evenly spaced frames. In a run with several features, these settings only apply to the others.
-    keyframes: ClassVar[bool] = False  # type: ignore[misc]
-    min_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
-    max_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
-    min_change: ClassVar[None] = None  # type: ignore[misc]
 
     @property
     def resized(self) -> tuple[tuple[int, ...], float | None]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from .._utils.hints import make_plain, render
@@ -308,15 +308,14 @@ def _plan_source(
     location: str, source: MediaSource, extractors: list[Extractor], segmenting_outputs: dict[str, Features]
 ) -> Plan:
     """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
-
-    @cache
-    def read_first_frame(track: Track) -> Frame:
-        frame: Frame = next(iter_samples(source, track))
-        return frame
+    first_frames: dict[Track, Frame] = {}
 
     def frame_size(sampler: Sampler) -> tuple[int, int]:
         assert isinstance(sampler, VisualSampler)
-        height, width, _ = sampler.reframe(read_first_frame(sampler.track)).rgb.shape
+        track: Track = sampler.track
+        if track not in first_frames:
+            first_frames[track] = next(iter_samples(source, track))
+        height, width, _ = sampler.reframe(first_frames[track]).rgb.shape
         return height, width
 
     seconds = fps = None
