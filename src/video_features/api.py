@@ -195,7 +195,7 @@ def extract(
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.
         token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
-        normalize: Whether to scale embeddings to unit length, for models with a text encoder.
+        normalize: Whether to scale embeddings to unit length, for your own models and those with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
@@ -349,7 +349,7 @@ def load(
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.
         token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
-        normalize: Whether to scale embeddings to unit length, for models with a text encoder.
+        normalize: Whether to scale embeddings to unit length, for your own models and those with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.

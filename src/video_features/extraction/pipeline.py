@@ -300,12 +300,10 @@ class FeaturePipeline:
         self._fit_shapes(key, embedding)
         stream = self._streams_by_key[key]
         arrays = split_outputs(stream, embedding.value)
-        floats = [array for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
-        checked = (
-            replace(embedding, value=np.concatenate([[], *floats], axis=None))
-            if stream.vf_integer_dtypes
-            else embedding
-        )
+        checked = embedding
+        if stream.vf_integer_dtypes:  # these need not fit the dtype of the floats
+            floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
+            checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
         if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)

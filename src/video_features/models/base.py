@@ -143,7 +143,7 @@ class ModelFamily(ABC):
     def build_model(self, checkpoint: Path) -> nn.Module:
         """Build the model and load its weights.
 
-        Import PyTorch inside this method: it is not called when a converted model is cached.
+        Import PyTorch inside this method: in a package, it is not called when a converted model is cached.
 
         Args:
             checkpoint: The downloaded and verified file, or the user's own `weights`.
@@ -296,7 +296,7 @@ class ClipModel(ModelFamily):
 
 
 class AudioModel(ModelFamily):
-    """An audio model, run on windows of mono audio. Audio after the last full window is dropped.
+    """An audio model, run on windows of mono audio. By default, audio after the last full window is dropped.
 
     `transform` takes a window, float32 (samples,) in [-1, 1]. By default the model gets these samples.
 
