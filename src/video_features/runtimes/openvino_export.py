@@ -40,7 +40,7 @@ NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their wa
 class _ResizeAsMatmul(TorchFunctionMode):
     """Exports antialiased resizing as `rows @ x @ columns.T`, with matrices that PyTorch computes in a real pass.
 
-    OpenVINO's bicubic filter has other coefficients. For position embeddings, the product is folded into a constant.
+    OpenVINO resizes constants, such as position embeddings, wrongly with this filter. It folds the product exactly.
     """
 
     def __init__(self) -> None:
