@@ -39,6 +39,8 @@ BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
 PLACEHOLDERS = {
     "FEATURE": "resnet",
     "extract tiny.py": "extract resnet",  # test_plugin_examples.py runs the file
+    # test_ray.py runs the first of these files, and test_reproduce.py the others.
+    **{f"extract {name}.py": "extract resnet" for name in ("motion", "stride", "latents", "relevance", "people")},
     "extract …": "extract resnet a.mp4",
     "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
     # These two need their configuration from the Hub.
