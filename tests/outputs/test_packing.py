@@ -155,7 +155,7 @@ def test_two_formats_in_one_folder_do_not_mix(tmp_path: Path) -> None:
     extract_without_packing(videos(3), tmp_path, "parquet")
     extracted(videos(3), tmp_path, "safetensors")
     extracted(videos(3), tmp_path, "parquet")
-    assert files(tmp_path) == ["colour/colour-00000.h5", "colour/colour-00000.parquet"]
+    assert files(tmp_path) == ["colour/colour-00000.parquet", "colour/colour-00000.safetensors"]
 
 
 @pytest.mark.parametrize("format", SUFFIXES)

@@ -43,7 +43,7 @@ from ..settings import FeatureSettings, RunSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, parse_settings
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.shared import get_shared
+from ..settings.shared import get_shared, is_set
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
@@ -317,7 +317,7 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
-        reads_once = _find_need_for_length(self) is None
+        reads_once = _find_need_for_length(self) is None and not is_set(self.settings, "every")
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
         )
