@@ -41,6 +41,7 @@ nav:
       - Layers and tokens: layers.md
       - Hugging Face models: hugging-face.md
       - Run settings: settings.md
+      - Speed and memory: speed.md
       - Analysis commands: commands.md
       - Python API: python.md
   - About:

@@ -1,7 +1,11 @@
 """The CPU time that it takes to feed a GPU with one frame, as a multiple of bare decoding.
 
 Runs on the CUDA stub in tests/support/cuda_stub, whose kernels compute nothing, so it needs no GPU. What remains is the
-host's work in all threads: decoding, copies to pinned memory, PyTorch's dispatch, batching and timestamps.
+host's work in all threads: decoding, copies to pinned memory, PyTorch's dispatch, batching and timestamps. The
+time in NVIDIA's driver is missing, and the models always run as CUDA graphs.
+
+Bare decoding is a PyAV loop in one thread that discards its YUV frames. Beyond that, a small frame costs about as much
+for timestamps and batching as for the copy and the kernel launches. At 1080p, the copy is the largest part.
 """
 
 from __future__ import annotations

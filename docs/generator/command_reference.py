@@ -18,7 +18,7 @@ from video_features.cli.option_groups import GROUPS
 from video_features.models import registry
 
 UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # the page's introduction has them
-DEFAULT = re.compile(r"\s*\[default: (.*)\]$")
+DEFAULT = re.compile(r"\s*\[default: (.*?)\](?:\s+\[[^]]*\])?$")  # click may append the range of a number
 
 
 class Option(NamedTuple):

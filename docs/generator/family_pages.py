@@ -106,7 +106,7 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
 
 
 def _describe_length(extractor: Extractor) -> str:
-    link = "See [sampling](../feature-settings.md#sampling-and-output-length)."
+    link = "See [sampling](../sampling.md#clips-and-output-length)."
     if extractor.audio is not None:
         audio = extractor.audio
         window = audio.size / audio.rate

@@ -12,13 +12,14 @@ import dataclasses
 import inspect
 import re
 import sys
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import griffe
 from command_reference import render_commands
-from family_info import FamilyInfo, format_table
+from family_info import EMPTY_CELL, FamilyInfo, describe_inputs, format_table
 
 import video_features
 from video_features._utils.model_catalog import ENTRIES
@@ -99,6 +100,27 @@ def render_features() -> str:
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 
 
+def render_settings() -> str:
+    """Return the table of each feature's shapes, and of its options that most features lack."""
+    families = [FamilyInfo(name) for name in registry.installed()]
+    counts = Counter(setting.name for info in families for setting in info.settings)
+    rows = []
+    for info in families:
+        names = [setting.name for setting in info.settings if counts[setting.name] <= len(families) / 2]
+        options = ", ".join(f"`{preferred_option(name)}`" for name in sorted(names))
+        rows.append([f"`{info.name}`", _describe_window(info), info.symbolic_shape, options or EMPTY_CELL])
+    return format_table(["feature", "input per window", "output", "specific options"], rows)
+
+
+def _describe_window(info: FamilyInfo) -> str:
+    if not info.models:
+        return EMPTY_CELL
+    if not info.shapes_are_known:
+        return "depends on the checkpoint"
+    extractor = info.extractor()
+    return "; ".join(describe_inputs(extractor, stream) for stream in extractor.streams)
+
+
 def _format_item(name: str, description: str) -> str:
     return f"- `{name}`: {' '.join(description.split())}"
 
@@ -135,6 +157,7 @@ TABLES: dict[str, Callable[[], str]] = {
     "choices": render_choices,
     "gated": render_gated,
     "features": render_features,
+    "settings": render_settings,
     "commands": render_commands,
     "api": render_api,
     "fields": render_fields,

@@ -25,12 +25,12 @@ def test_model_file(tmp_path):
     np.testing.assert_allclose(features.values["tiny"], [0.2 * 3 * 7 * 7 + np.arange(8)] * 2, rtol=1e-4)
 
 
-@pytest.mark.parametrize(("pool", "expected"), [("mean", 0.125), ("max", 0.25)])
-def test_audio_model(pool, expected, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("reduction", "expected"), [("mean", 0.125), ("max", 0.25)])
+def test_audio_model(reduction, expected, tmp_path, monkeypatch):
     import_example(ROOT / "docs" / "plugins.md", "Checkpoints, settings and predictions", monkeypatch)
     monkeypatch.setattr(registry, "_modules", lambda: {"level": "example"})
     audio = write_audio(tmp_path / "a.wav", np.tile([[0], [-8192]], (16_000, 1)).astype(np.int16))
-    features = load("level", model_name="large", weights=audio, pool=pool, device="cpu").extract(audio)
+    features = load("level", model_name="large", weights=audio, reduction=reduction, device="cpu").extract(audio)
     np.testing.assert_allclose(features.values["level"], [[expected]] * 2, rtol=1e-4)
 
 

@@ -53,8 +53,8 @@ def align(
             to choose the names. They must have the same `source` or the same `name`.
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
-        steps: Divide that time into this many equal cells, and pool as `extract` does with `steps`: the plain mean of
-            the time steps that start in a cell, or else the latest one that reaches into it.
+        steps: Divide that time into this many equal cells. Each gets the plain mean of the time steps that start in it,
+            or else the latest one that reaches into it. Unlike in `extract`, the mean is never normalized again.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
             Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,

@@ -253,7 +253,8 @@ class Features(Generic[Array]):
             start: In seconds, on the same timeline as `start_seconds`.
             end: In seconds, exclusive. `math.inf` is the end of the video.
             rule: "overlap" takes the steps that overlap the range, even partly. "midpoint" takes the same steps as
-                `table` and `classify`: those with their midpoint or keyframe in the range, or else the step around it.
+                `table` and `classify`: those with their midpoint in the range, or else the step around it. For frames
+                that `keyframes`, `frame_step`, or `sampling` "first" or "linspace" chose, the step's start decides.
 
         Raises:
             SettingsError: The range is empty, the rule is unknown, or the features have no timestamps.

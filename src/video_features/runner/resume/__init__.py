@@ -1,1 +1,1 @@
-"""Resuming runs. `decision.check_output` decides whether an output is done, missing, damaged or conflicting."""
+"""Resuming runs. `update_decision.UpdateDecider` decides whether an output is done, missing, damaged or conflicting."""
