@@ -37,6 +37,14 @@ def test_package_and_help_import_no_model_libraries() -> None:
         assert "click" in packages and not packages & HEAVY
 
 
+@pytest.mark.slow
+def test_quality_imports_no_runtime(carphone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path / "empty"))
+    arguments = ["extract", "quality", str(carphone), "--device", "cpu", "-o", str(tmp_path / "out")]
+    packages = imported("-m", "video_features", *arguments)  # the workers inherit `-X importtime`
+    assert "cv2" in packages and not packages & {"torch", "openvino"}
+
+
 # Layers that each process of a run imports, and libraries that a run over local files may not need.
 LIGHT = (
     "media, outputs.sink_factory, outputs.readers.load_features, runtimes.devices, runtimes.memory_budget, "

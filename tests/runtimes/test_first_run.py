@@ -12,11 +12,13 @@ import pytest
 import torch
 from torch import nn
 
+from support.media_files import write_video
 from support.waiting import wait_until
-from video_features import load, load_features
+from video_features import extract, load, load_features
 from video_features.extraction import WithHead
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
+from video_features.runtimes.input_forecast import InputForecast
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.storage.disk_cache import cache_folder
 
@@ -43,6 +45,35 @@ def list_runtimes(runner, count):
 
 def test_long_first_run_switches_to_openvino():
     assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 4) == ["torch", "torch", "openvino", "openvino"]
+
+
+@pytest.mark.parametrize(
+    ("num_run_videos", "progress", "remaining"),
+    [(1, 1.0, 6), (1, 0.1, 96), (2, 0.1, 196), (1000, 0.1, 196), (None, 1.0, 16)],
+)
+def test_forecast_after_four_of_ten_queued_inputs(num_run_videos, progress, remaining):
+    forecast = InputForecast()
+    forecast.start_video(num_run_videos)
+    for _ in range(10):
+        forecast.add_window(1)
+    forecast.update(progress)
+    forecast.num_started = 4
+    assert forecast.estimate_remaining() == pytest.approx(remaining)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("lengths", "num_conversions"), [([100], 0), ([20, 20, 100], 0), ([100, 100], 1), ([300], 1)])
+def test_run_converts_only_if_more_than_128_frames_are_left(lengths, num_conversions, tmp_path, monkeypatch):
+    monkeypatch.setattr("video_features.extraction.pipeline.REPORT_EVERY_SECONDS", -1)
+    model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+    random = np.random.default_rng(0)
+    videos = [
+        write_video(tmp_path / f"{index}.mp4", list(random.integers(0, 256, (length, 16, 16, 3), np.uint8)))
+        for index, length in enumerate(lengths)
+    ]
+    outcomes = list(extract(videos, model, device="cpu", runtime="auto"))
+    assert [len(outcome.features.embeddings) for outcome in outcomes] == lengths
+    assert len(list(cache_folder().rglob("*.xml"))) == num_conversions
 
 
 def test_second_run_converts_if_nothing_else_has():

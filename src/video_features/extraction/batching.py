@@ -245,6 +245,7 @@ class Batcher:
             batch = self._open[id(stream)]
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)
+            model.forecast.add_window(stream.crops)
             if len(batch.windows) >= size:  # greater if the size was reduced to fit in memory
                 self.flush(stream)
         return slots

@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import takewhile, tee
 from pathlib import Path
 
+from .._utils.garbage_collection import garbage_collection_paused
 from .._utils.hints import can_follow
 from .._utils.signals import raise_on_interrupt
 from ..errors import (
@@ -122,7 +123,7 @@ class Job:
         devices = get_local_devices(self._run)  # fail early if a device is not available
         self._check_can_retry()
         request.check_list_file()
-        with probing_in_worker(self._config):
+        with probing_in_worker(self._config), garbage_collection_paused():
             extractors = request.build_extractors()
         raise_on_interrupt()  # nothing has been written up to this point
         check_distinct_folders(request, extractors)
@@ -181,7 +182,8 @@ class Job:
         if any(map(is_unlisted, share)):
             self._has_new_members = True
         else:
-            self.total = len(share)
+            self.total = self._processor.num_videos = len(share)
+            self._config = replace(self._config, num_videos=self.total)
         if self._run_log is not None:
             if self.total is not None:
                 self._run_log.restrict_to(share)

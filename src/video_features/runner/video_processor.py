@@ -18,6 +18,7 @@ from ..extraction.batching import Batcher
 from ..extraction.pipeline import FeaturePipeline, feed_pipelines
 from ..extraction.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
+from ..extraction.stream_model import get_stream_model
 from ..extraction.whole_video.video_extractor import ComputeThread, VideoExtractor, VideoPipeline
 from ..inputs.videos import Task
 from ..media import MediaSource
@@ -32,6 +33,7 @@ from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
+from ..runtimes.input_forecast import InputForecast
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
@@ -56,6 +58,7 @@ class WorkerConfig:
         weights: Checkpoints that are already verified, by extractor name and stream key.
         has_several_videos: Whether a label file applies only to the video with the same stem.
         feature_by_name: The feature of each name that is a model, and each `CustomFeature`.
+        num_videos: The number of videos in the run, if known.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -63,6 +66,7 @@ class WorkerConfig:
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
     has_several_videos: bool = False
     feature_by_name: dict[str, str] = field(default_factory=dict)
+    num_videos: int | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -118,7 +122,7 @@ class WorkerConfig:
             set_num_cores(threads)
         run = self.run
         extractors = self.with_weights(self.build())
-        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run)
+        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run, self.num_videos)
 
 
 class VideoProcessor:
@@ -127,11 +131,13 @@ class VideoProcessor:
     Attributes:
         decider: Finds the features that are already done. It also holds the extractors and the sink.
         batches: Holds the last windows of a video until the next video fills their batch.
+        num_videos: The number of videos in the run, if known.
     """
 
     @legacy_keywords({"bookkeeping": "decider"})
-    def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
+    def __init__(self, decider: UpdateDecider, run: RunSettings, num_videos: int | None = None) -> None:
         self.decider = decider
+        self.num_videos = num_videos
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self._compute_thread = ComputeThread()
         self._is_loaded = False
@@ -229,6 +235,7 @@ class VideoProcessor:
         for extractor, _ in readable:
             key = extractor.segmenter.feature if extractor.segmenter else ""
             passes.setdefault(key, []).append(extractor)
+        forecasts = {key: self._start_forecasts(extractors) for key, extractors in passes.items()}
         first_pass = self._create_pipelines(video, source, passes.get("", []))
         # Some extractors can take the shots as the first pass detects them, which saves their own pass.
         detector = video.pipelines.get(SHOTS)
@@ -242,6 +249,9 @@ class VideoProcessor:
         def report(key: str, seconds: float) -> None:
             seconds_by_pass[key] = max(seconds_by_pass[key], seconds - start)  # tracks do not advance in lockstep
             video.read_seconds = max(seconds_by_pass.values())
+            if duration:
+                for forecast in forecasts.get(key, []):
+                    forecast.update(seconds_by_pass[key] / duration)
             on_progress(sum(seconds_by_pass.values()) / len(seconds_by_pass), duration)
 
         video.get_warnings = source.warnings.texts
@@ -265,6 +275,16 @@ class VideoProcessor:
             remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
             pipelines = self._create_pipelines(video, source, remaining, outcome.features)
             _run_pipelines(source, pipelines, partial(report, feature))
+
+    def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
+        """Announce a new video to the forecasts of the extractors' models, and return these."""
+        forecasts = []
+        for extractor in extractors:
+            for stream in extractor.all_streams():
+                forecast = get_stream_model(stream).model.forecast
+                forecast.start_video(self.num_videos)
+                forecasts.append(forecast)
+        return forecasts
 
     def _hash_if_mostly_read(
         self,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.garbage_collection import garbage_collection_paused
 from .._utils.legacy_names import legacy_fields
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
@@ -72,8 +73,7 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
-        first_run_inputs: How many inputs PyTorch computes in the model's very first run, before converting it to
-            OpenVINO pays off.
+        first_run_inputs: The model's very first run stays in PyTorch unless more inputs than this are left.
     """
 
     model: str
@@ -85,9 +85,10 @@ class ModelSpec:
 
     def build(self) -> nn.Module:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""
-        import_torch()
-        with building_models():
-            return self.build_model()
+        with garbage_collection_paused():
+            import_torch()
+            with building_models():
+                return self.build_model()
 
 
 class Runtime(Protocol):

@@ -18,6 +18,7 @@ from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .gpu_allocator import retry_with_spilling
+from .input_forecast import InputForecast
 from .nvidia import query_gpus
 from .openvino_cache import OpenVinoCache
 
@@ -40,7 +41,7 @@ class ModelRunner:
     """Runs a model in the requested runtime. If a batch exceeds GPU memory, the batch size is halved from then on.
 
     A model's very first run starts in PyTorch, because converting it to OpenVINO takes longer than a short video does.
-    The runner converts it once the run turns out to be long.
+    The runner converts it as soon as `forecast` expects enough further inputs to repay that.
 
     With `head`, the model's second output is an embedding, from which `head` computes the logits.
     """
@@ -55,7 +56,7 @@ class ModelRunner:
         self._max_batch_size = sys.maxsize
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
         self._start_conversion: StartConversion | None = None
-        self._num_inputs = 0  # that it has computed
+        self.forecast = InputForecast()
         if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
             log.debug("%s has never run, so it starts in PyTorch and is converted to OpenVINO later", spec.model)
             self._unconverted_model = spec.build()
@@ -114,10 +115,10 @@ class ModelRunner:
     def _choose_runtime(self, num_inputs: int) -> Runtime:
         """Return the runtime for the next inputs."""
         if self._unconverted_model is not None:
-            if self._num_inputs == 0:
+            if self.forecast.num_started == 0:
                 OpenVinoCache(self._spec.key).mark_as_run()
-            self._num_inputs += num_inputs
-            if self._num_inputs > self._spec.first_run_inputs:
+            self.forecast.num_started += num_inputs
+            if self.forecast.estimate_remaining() > self._spec.first_run_inputs:
                 self.end_first_run()
         return self.runtime
 

@@ -55,7 +55,7 @@ def probing_in_worker(config: WorkerConfig) -> AbstractContextManager[None]:
 
     def probe() -> None:
         log.info("Importing PyTorch to load model metadata (first run only)")
-        prepare_worker_processes(on_cpu=run.device == "cpu")
+        prepare_worker_processes(config)
         probe_models_in_worker(config)
 
     return on_cache_miss(probe)

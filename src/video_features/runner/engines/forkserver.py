@@ -17,19 +17,21 @@ from ...storage.disk_cache import cache_folder
 
 PACKAGE = __name__.partition(".")[0]
 NO_WORKER_ARGS = {"-h", "--help", "--dry-run", "--dry_run", "--no-isolate", "--no_isolate", "ray"}
+FEATURE_WITHOUT_MODEL = "quality"
 
 
 def get_start_method() -> str:
     return "forkserver" if sys.platform == "linux" else "spawn"
 
 
-def start_forkserver(*, on_cpu: bool = False) -> None:
+def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> None:
     """Start the server, which imports in the background. Does nothing if it is running, or on other systems.
 
     The server must only import libraries: GPU state and threads do not survive a fork.
 
     Args:
         on_cpu: The models will run on the CPU even if there is a GPU.
+        features: Those of the run, if they are known.
     """
     if get_start_method() != "forkserver":
         return
@@ -40,7 +42,10 @@ def start_forkserver(*, on_cpu: bool = False) -> None:
     is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
     uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
     runtime = "openvino" if uses_openvino else "pytorch"
-    multiprocessing.set_forkserver_preload([f"{PACKAGE}.runner.engines.worker_loop", f"{PACKAGE}.runtimes.{runtime}"])
+    modules = [f"{PACKAGE}.runner.engines.worker_loop"]
+    if set(features) != {FEATURE_WITHOUT_MODEL}:
+        modules.append(f"{PACKAGE}.runtimes.{runtime}")
+    multiprocessing.set_forkserver_preload(modules)
     resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
     with signals_blocked(always=True):
         forkserver.ensure_running()
@@ -49,5 +54,6 @@ def start_forkserver(*, on_cpu: bool = False) -> None:
 def prestart_forkserver(args: Sequence[str]) -> None:
     """Start the server before the CLI is imported, if the command-line arguments suggest that it will be needed."""
     if args[:1] == ["extract"] and len(args) > 2 and not NO_WORKER_ARGS.intersection(args):
+        features = [FEATURE_WITHOUT_MODEL] if FEATURE_WITHOUT_MODEL in args else []  # a wrong guess only costs time
         with suppress(OSError):  # reported later, when the run starts its workers
-            start_forkserver(on_cpu="cpu" in args)
+            start_forkserver(on_cpu="cpu" in args, features=features)

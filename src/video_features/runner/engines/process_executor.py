@@ -45,7 +45,7 @@ MAX_STARTS = 3  # failed starts after which the run continues without that proce
 PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is killed
 
 
-def prepare_worker_processes(*, on_cpu: bool) -> None:
+def prepare_worker_processes(config: WorkerConfig) -> None:
     """Start the forkserver. Raises SettingsError if worker processes cannot be started."""
     if getattr(multiprocessing.current_process(), "_inheriting", False):
         raise SystemExit(1)  # this is a child importing a script without a __main__ guard; the parent reports it
@@ -55,7 +55,7 @@ def prepare_worker_processes(*, on_cpu: bool) -> None:
             hints=[Hint("save the script as a file, or do not use {devices}, {isolate} and {time_limit_seconds}")],
         )
     try:
-        start_forkserver(on_cpu=on_cpu)
+        start_forkserver(on_cpu=config.run.device == "cpu", features=config.features)
     except OSError as error:
         raise SettingsError(
             f"worker processes cannot be started ({error.strerror or error}): the path of the temporary directory "
@@ -81,7 +81,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         *,
         threads: int | None = None,
     ) -> None:
-        prepare_worker_processes(on_cpu=config.run.device == "cpu")
+        prepare_worker_processes(config)
         super().__init__(config, observer, on_worker_lost)
         devices = config.run.device_names
         self._max_in_progress = config.max_in_progress

@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from multiprocessing.connection import Connection
 
+from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
@@ -167,7 +168,7 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
 def _probe_models(config: WorkerConfig) -> VideoFeaturesError | None:
     """Build the extractors, which caches their model metadata, and return the error if the settings are invalid."""
     # Any other error recurs when the parent builds them.
-    with log_and_ignore(Exception, log, "The models cannot be probed"):
+    with log_and_ignore(Exception, log, "The models cannot be probed"), garbage_collection_paused():
         try:
             config.build()
         except VideoFeaturesError as error:

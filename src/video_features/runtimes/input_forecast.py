@@ -1,0 +1,47 @@
+"""Estimates how many inputs a model has left in a run, which decides whether converting it pays off."""
+
+from __future__ import annotations
+
+MIN_WINDOWS = 8  # fewer are too small a sample of a video
+
+
+class InputForecast:
+    """Extrapolates from the windows that the decoder has queued so far.
+
+    Attributes:
+        num_started: The inputs that the model has computed, or is computing.
+    """
+
+    def __init__(self) -> None:
+        self.num_started = 0
+        self._num_expected = 0.0  # inputs of the entire run; 0 if unknown
+        self._num_earlier_windows = 0
+        self._num_windows = 0  # of the current video
+        self._inputs_per_window = 1
+        self._num_videos = 0
+        self._num_expected_videos = 0
+
+    def start_video(self, num_run_videos: int | None) -> None:
+        """Later videos may be skipped or go to other workers, so at most as many count as have been started."""
+        self._num_earlier_windows += self._num_windows
+        self._num_windows = 0
+        self._num_videos += 1
+        self._num_expected_videos = 2 * self._num_videos
+        if num_run_videos is not None:
+            self._num_expected_videos = min(self._num_expected_videos, num_run_videos)
+
+    def add_window(self, num_inputs: int) -> None:
+        self._num_windows += 1
+        self._inputs_per_window = num_inputs
+
+    def update(self, progress: float) -> None:
+        """Revise the forecast. `progress` is the share of the current video that is decoded."""
+        num_windows: float = self._num_windows
+        if progress > 0 and num_windows >= MIN_WINDOWS:
+            num_windows /= progress
+        windows_per_video = (self._num_earlier_windows + num_windows) / self._num_videos
+        self._num_expected = self._num_expected_videos * windows_per_video * self._inputs_per_window
+
+    def estimate_remaining(self) -> float:
+        """A run that outlasts its forecast, or has none, is expected to continue for as long again."""
+        return abs(self._num_expected - self.num_started)
