@@ -341,7 +341,7 @@ def test_planted_events_are_found_in_real_videos(bikes, bigbuckbunny, carphone):
             frame.paste(next(insets).resize((112, 112)), (30 + 10 * video, 50))
         write_video(Path(f"v{video}.mp4"), map(np.asarray, frames), fps=Fraction(2))
     try:
-        list(extract(".", "dinov2", model_name="facebook/dinov2-small", output_path="out", isolate=False))
+        list(extract(".", "dinov2", model="facebook/dinov2-small", output="out", isolate=False))
     except WeightsError as error:
         if "could not be downloaded" not in str(error):
             raise

@@ -54,8 +54,8 @@ def make_video(path, number):
 
 
 def run(videos="archive", output="out", **settings):
-    settings = {"on_extraction": "save_numpy", "recursive": videos == "archive", **settings}
-    outcomes = list(extract(videos, "colour", output_path=output, extraction_fps=1, **settings))
+    settings = {"format": "save_numpy", "recursive": videos == "archive", **settings}
+    outcomes = list(extract(videos, "colour", output=output, fps=1, **settings))
     assert [outcome.reason for outcome in outcomes if outcome.status == "failed"] == []
 
 
@@ -73,12 +73,12 @@ def absolute(*names):
 def test_all_commands_agree(format, caplog):
     for number, name in enumerate(["day1/a.mp4", "day2/a.mp4", "day1/b.mp4", "day1/c.mp4", "day2/deleted.mp4"]):
         make_video(f"archive/{name}", number)
-    run(on_extraction=format)
+    run(format=format)
     list(convert("out", "npy", "copy"))
     Path("archive/day1/b.mp4").rename("archive/day1/renamed.mp4")
     Path("archive/day1/c.mp4").rename("archive/day2/c.mp4")
     Path("archive/day2/deleted.mp4").unlink()
-    run(on_extraction=format)
+    run(format=format)
     names = [name.format(archive=Path("archive").resolve()) for name in LABELED.values()]
     write_labels(names)
     paths, labeled_paths = absolute(*LABELED), [absolute(name)[0] for name in LABELED]
@@ -125,7 +125,7 @@ def test_tables_name_files_as_they_name_saved_videos(name):
     write_labels([name.format(archive=Path("archive").resolve())])
     run(segments="labels.csv")
     assert load_features("out").record["source"]["segments"] == [[0, 1], [1.5, 3.5]]
-    assert [clip.frames for clip in cut("labels.csv", into="clips", video_root="archive")] == [FPS, 2 * FPS]
+    assert [clip.frames for clip in cut("labels.csv", output="clips", video_root="archive")] == [FPS, 2 * FPS]
 
 
 @pytest.mark.parametrize("name", ["archive/day2/a.mp4", "day2/a.mp4", r"D:\archive\day2\a.mp4"])
@@ -146,7 +146,7 @@ def test_a_name_of_two_files_is_refused():
     write_labels(["a.mp4"])
     with pytest.raises(SettingsError, match=r"a\.mp4 may be"):
         run(segments="labels.csv")
-    assert {clip.status for clip in cut("labels.csv", into="clips", video_root="archive")} == {"failed"}
+    assert {clip.status for clip in cut("labels.csv", output="clips", video_root="archive")} == {"failed"}
 
 
 @pytest.mark.parametrize("extracts_again", [False, True])
@@ -186,7 +186,7 @@ def test_exports_list_a_renamed_video_once():
     make_video("archive/a.mp4", 0)
     for name in ("b.mp4", "c.mp4"):
         next(Path("archive").iterdir()).rename(f"archive/{name}")
-        list(extract("archive", "shots", output_path="out", on_extraction="save_numpy"))
+        list(extract("archive", "shots", output="out", format="save_numpy"))
         list(convert("out", "csv", "lists"))
     rows = list(csv.DictReader(Path("lists/shots.csv").read_text().splitlines()))
     assert sorted({row["path"] for row in rows}) == absolute("c.mp4")

@@ -127,7 +127,7 @@ def test_keyframe_counts_only_for_its_own_shot(run: Path) -> None:
 def test_size_is_that_of_the_upright_video(tmp_path: Path) -> None:
     ffmpeg("-f lavfi -i testsrc=s=96x64:r=5:d=0.4", landscape := tmp_path / "landscape.mp4")
     (portrait := tmp_path / "portrait.mp4").write_bytes(turned(landscape.read_bytes()))
-    list(extract([landscape, portrait], "quality", output_path=tmp_path / "run"))
+    list(extract([landscape, portrait], "quality", output=tmp_path / "run"))
     assert [(row.width, row.height) for row in table(tmp_path / "run")] == [(96, 64), (64, 96)]
 
 
@@ -356,13 +356,13 @@ def test_saved_table_reads_back(run: Path, suffix: str) -> None:
 def test_every_format_gives_the_same_table(run: Path, format: str) -> None:
     predictions = {"other": [Prediction(0, 4, (ClassScore("cat", 0, 0.5),))]}
     save(run, "a.mp4", "other", np.ones((1, 3)), [0, 4], predictions=predictions)
-    list(convert(run, to=format, into=run.parent / "converted"))
+    list(convert(run, format=format, output=run.parent / "converted"))
     assert table(run.parent / "converted", per="shot") == table(run, per="shot")
 
 
 def test_remote_folder_and_file(run: Path) -> None:
     url = f"memory://{run.parent.name}"
-    list(convert(run, to="numpy", into=f"{url}/run"))
+    list(convert(run, format="numpy", output=f"{url}/run"))
     table(f"{url}/run", per="shot", output=f"{url}/keep.json")
     with fsspec.open(f"{url}/keep.json") as file:
         assert json.load(file) == table(run, per="shot").to_dicts()
@@ -387,7 +387,7 @@ def test_only_the_shot_with_a_moving_object_is_kept(tmp_path: Path) -> None:
     options: dict[str, Any] = {"seconds": 2.4, "fps": 10, "size": (320, 180)}
     frames = np.concatenate([film(photo("bikes", 160), pan=0.2, **options), film(box_speed=0.3, **options)])
     ffmpeg("-f rawvideo -pix_fmt rgb24 -s 320x180 -r 10 -i -", video := tmp_path / "a.mp4", stdin=frames.tobytes())
-    list(extract(video, "shots,quality", output_path=tmp_path / "run"))
+    list(extract(video, "shots,quality", output=tmp_path / "run"))
     (row,) = table(tmp_path / "run", per="shot", where="seconds > 2 and object_motion > 0.01")
     assert (row.start_seconds, row.end_seconds, row.width, row.fps) == (2.4, 4.8, 320, 10)
 

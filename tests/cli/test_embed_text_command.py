@@ -51,7 +51,7 @@ def test_queries_become_the_files_that_qvhighlights_reads(tmp_path: Path) -> Non
     done = CliRunner().invoke(cli, [*given, "--output", str(folder)])
     assert done.output == f"{folder}: 2 files\n"
     projection = small_clip()["text_projection"].numpy()
-    expected = embed_text("clip", list(queries.values()), model_name="custom", weights=weights)
+    expected = embed_text("clip", list(queries.values()), model="custom", weights=weights)
     for number, embedding in zip(queries, expected, strict=True):
         with np.load(folder / f"qid{number}.npz") as found:
             tokens, pooled = found["last_hidden_state"], found["pooler_output"]

@@ -181,7 +181,7 @@ def test_failed_start_leaves_no_folder(video: Path, tmp_path: Path, monkeypatch:
 
 
 def test_failed_start_keeps_files_of_other_runs(video: Path, tmp_path: Path) -> None:
-    list(extract(video, "trouble", device="cpu", output_path=tmp_path / "out"))
+    list(extract(video, "trouble", device="cpu", output=tmp_path / "out"))
     before = sorted((tmp_path / "out").rglob("*"))
     missing = command(
         "extract", "trouble", "b.mp4", "--weights", tmp_path / "no.pth", "--output-path", tmp_path / "out"

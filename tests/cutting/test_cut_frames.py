@@ -86,7 +86,7 @@ def test_fps_selects_the_frames_of_extract(fps: float, tmp_path: Path, monkeypat
     colour.change_stream(monkeypatch, preprocess=read_index, row_shape=(1,))
     source = write_numbered(tmp_path / "a.mp4", 250, "30000/1001")
     rows = [SegmentRow(str(source), *times) for times in [(7.007, None), (0.334, 1.168), (0.5, 0.6)]]
-    outcomes = extract([row.to_video() for row in rows], "colour", extraction_fps=fps)
+    outcomes = extract([row.to_video() for row in rows], "colour", fps=fps)
     for clip, outcome in zip(cut(rows, output=tmp_path / "clips", fps=fps), outcomes, strict=True):
         assert outcome.features is not None
         assert read_numbers(clip.file) == outcome.features.values["colour"][:, 0].tolist()
@@ -105,7 +105,7 @@ def test_shots_have_no_frame_of_their_neighbors(
 ) -> None:
     cuts = [0, 28, 29, 62, 100]
     cut_before(monkeypatch, cuts[1:-1])
-    list(extract(write_numbered(tmp_path / name, 100, "30000/1001"), "shots", output_path=tmp_path / "out"))
+    list(extract(write_numbered(tmp_path / name, 100, "30000/1001"), "shots", output=tmp_path / "out"))
     table = next(convert(tmp_path / "out", "csv", tmp_path / "lists")).files[0]
     for clip, shot in zip(cut(table, output=tmp_path / "clips", fps=fps), pairwise(cuts), strict=True):
         numbers = read_numbers(clip.file)

@@ -30,7 +30,7 @@ def test_audio_model(reduction, expected, tmp_path, monkeypatch):
     import_example(ROOT / "docs" / "plugins.md", "Checkpoints, settings and predictions", monkeypatch)
     monkeypatch.setattr(registry, "_modules", lambda: {"level": "example"})
     audio = write_audio(tmp_path / "a.wav", np.tile([[0], [-8192]], (16_000, 1)).astype(np.int16))
-    features = load("level", model_name="large", weights=audio, reduction=reduction, device="cpu").extract(audio)
+    features = load("level", model="large", weights=audio, reduction=reduction, device="cpu").extract(audio)
     np.testing.assert_allclose(features.values["level"], [[expected]] * 2, rtol=1e-4)
 
 
@@ -40,7 +40,7 @@ def test_format(tmp_path, installed_families, monkeypatch):
     monkeypatch.setitem(formats._get_format_modules(), "npz", "example")
     video = write_video(tmp_path / "a.mp4", gray_frames(4))
     for status in ("done", "skipped"):
-        (outcome,) = extract(video, "colour", on_extraction="save_npz", device="cpu", output_path=tmp_path / "out")
+        (outcome,) = extract(video, "colour", format="save_npz", device="cpu", output=tmp_path / "out")
         assert outcome.status == status
     saved = np.load(tmp_path / "out" / "colour" / "a_colour.npz")["array"]
     assert saved[:, 0] == pytest.approx([16, 22, 28, 34], abs=2)

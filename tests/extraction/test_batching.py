@@ -202,7 +202,7 @@ def test_interrupted_run_leaves_no_work_in_flight(tmp_path: Path, recorder: Reco
 
     entered = threading.Event()
     recorder.before = interrupted
-    outcomes = extract(videos(tmp_path, [30, 30]), "colour", output_path=tmp_path / "out")
+    outcomes = extract(videos(tmp_path, [30, 30]), "colour", output=tmp_path / "out")
     next(outcomes)
     outcomes.close()  # type: ignore[attr-defined]
     assert entered.is_set()

@@ -88,7 +88,7 @@ def test_error_lists_the_non_finite_steps(
     wrong: Wrong, video: Path, tmp_path: Path, value: float, batch_size: int
 ) -> None:
     wrong.values.update({3: value, 17: value})
-    (outcome,) = extract(video, "wrong", batch_size=batch_size, output_path=tmp_path / "out", device="cpu")
+    (outcome,) = extract(video, "wrong", batch_size=batch_size, output=tmp_path / "out", device="cpu")
     assert (outcome.status, outcome.error) == ("failed", "MediaError")
     expected = f"{video}: NaN or infinity in the output of wrong, time steps 3, 17 (counted from 0), at 0.12, 0.68 s;"
     assert outcome.reason.startswith(expected)
@@ -104,9 +104,9 @@ def test_extraction_stops_after_five_non_finite_steps(wrong: Wrong, video: Path)
 @pytest.mark.slow
 def test_other_features_and_videos_still_complete(wrong: Wrong, video: Path, tmp_path: Path) -> None:
     wrong.values[29] = float("inf")
-    names = {"wrong": {}, "timm": {"model_name": "tf_efficientnet_lite0"}}
+    names = {"wrong": {}, "timm": {"model": "tf_efficientnet_lite0"}}
     short = write_video(tmp_path / "short.mp4", gray_frames(4))
-    outcomes = extract([video, short], list(names), **names, extraction_fps=25, device="cpu")
+    outcomes = extract([video, short], list(names), **names, fps=25, device="cpu")
     assert [outcome.status for outcome in outcomes] == ["failed", "done", "done", "done"]
 
 
@@ -128,7 +128,7 @@ def test_float16_overflow_is_reported(
     wrong: Wrong, video: Path, tmp_path: Path, large: bool, value: float, status: str
 ) -> None:
     wrong.dtype, wrong.large, wrong.values[5] = np.float16, large, value  # 65,520 is the first that rounds to infinity
-    (outcome,) = extract(video, "wrong", output_path=tmp_path / "out", device="cpu")
+    (outcome,) = extract(video, "wrong", output=tmp_path / "out", device="cpu")
     assert outcome.status == status, outcome.reason
     if status == "failed":
         assert "time step 5 (counted from 0), at 0.20 s; the values are too large for float16" in outcome.reason

@@ -184,7 +184,7 @@ def test_run_stops_while_repeating_one_frame(change: Callable[..., None], tmp_pa
     change(preprocess=preprocess)
     threading.Thread(target=lambda: begun.wait(TIMEOUT_SECONDS) and press_ctrl_c()).start()
     with pytest.raises(KeyboardInterrupt):
-        list(extract(long, "colour", extraction_fps=100, device="cpu", memory_limit=limit))
+        list(extract(long, "colour", fps=100, device="cpu", memory_limit=limit))
     assert not [thread for thread in threading.enumerate() if thread.name == "reader"]
     assert pushed < 100 * 1000 / 2, "it stopped before it was done"
 

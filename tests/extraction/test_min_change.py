@@ -67,7 +67,7 @@ def test_one_new_or_edited_line_counts_but_keyframes_do_not(tmp_path: Path, pix_
     path = encode(tmp_path / "slides.mp4", (image for image in slides for _ in range(8)), pix_fmt)
     assert steps(extract(path)) == [(0, 1.6), (1.6, 3.2), (3.2, 4.8)]
     assert steps(extract(path, keyframes=True)) == [(0, 2), (2, 4), (4, 4.8)]
-    assert steps(extract(path, extraction_fps=1.25)) == [(0, 1.6), (1.6, 3.2), (3.2, 4.8)]
+    assert steps(extract(path, fps=1.25)) == [(0, 1.6), (1.6, 3.2), (3.2, 4.8)]
 
 
 @pytest.mark.slow
@@ -113,8 +113,8 @@ def test_time_range_and_total() -> None:
 
 def test_embedding_does_not_grow_across_a_gap(tmp_path: Path) -> None:
     path = encode(tmp_path / "gap.ts", gray(*[90] * 20), times=[*range(10), *range(150, 160)])
-    assert steps(extract(path, extraction_fps=1)) == [(0, 2), (30, 32)]
-    assert steps(extract(path, extraction_fps=1, gaps="hold")) == [(0, 32)]
+    assert steps(extract(path, fps=1)) == [(0, 2), (30, 32)]
+    assert steps(extract(path, fps=1, gaps="hold")) == [(0, 32)]
 
 
 def test_segments_restart_and_pool_by_duration(tmp_path: Path) -> None:

@@ -63,7 +63,7 @@ def run(feature: str, video: Any = FRAMES, **settings: Any) -> Any:
     ("feature", "video", "settings", "level", "times"),
     [
         ("colour", FRAMES, {}, 59.5, (0, 12)),
-        ("colour", FRAMES[:53], {"extraction_fps": 1}, np.mean([4, 14, 24, 34, 44]), (0, 5.3)),
+        ("colour", FRAMES[:53], {"fps": 1}, np.mean([4, 14, 24, 34, 44]), (0, 5.3)),
         ("colour", Video(FRAMES, 2, 4), {}, 29.5, (2, 4)),
         ("colour", Video(FRAMES, 10, 99), {}, 109.5, (10, 12)),
         ("levels", FRAMES, {}, np.mean([4, 44, 84]), (0, 12)),
@@ -75,7 +75,7 @@ def test_per_video_is_the_mean(feature: str, video: Any, settings: Any, level: f
     assert (*features.start_seconds, *features.end_seconds) == pytest.approx(times)
 
 
-@pytest.mark.parametrize("settings", [{"extraction_fps": 0.5}, {"extraction_total": 1}])
+@pytest.mark.parametrize("settings", [{"fps": 0.5}, {"extraction_total": 1}])
 @pytest.mark.parametrize(("start", "end", "expected"), [(0, 4, (0, 4)), (4, 8, (4, 8)), (8, 99, (8, 12))])
 def test_per_video_covers_a_sparsely_sampled_range(
     settings: Any, start: int, end: int, expected: Any, tmp_path: Path
@@ -107,7 +107,7 @@ def test_per_video_pools_audio(tmp_path: Path) -> None:
 @pytest.mark.parametrize("format", ["numpy", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset"])
 def test_pooled_clips_are_saved_resumed_and_searched(format: str, tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", [np.full((16, 16, 3), 100, np.uint8)] * 25)
-    settings = {"per": "video", "extraction_total": 8, "on_extraction": format, "output_path": tmp_path / "out"}
+    settings = {"per": "video", "extraction_total": 8, "format": format, "output": tmp_path / "out"}
     for status in ("done", "skipped"):
         assert [outcome.status for outcome in extract(video, "levels", runtime="torch", **settings)] == [status]
     assert load_features(tmp_path / "out").embeddings == pytest.approx(np.full((1, 4), 100), abs=2)

@@ -31,7 +31,7 @@ def table(folder: Path, parts: Any = CUTS, video: str = "array") -> Path:
     ("parts", "settings", "levels", "ends"),
     [
         # FFmpeg takes the last frame before the middle of a tick: for the tick at 1 s, one of the third segment.
-        (CUTS, {"extraction_fps": 1}, [4, 11, 13, 18, 28, 38], [1, 1.2, 1.4, 2.4, 3.4, 4]),
+        (CUTS, {"fps": 1}, [4, 11, 13, 18, 28, 38], [1, 1.2, 1.4, 2.4, 3.4, 4]),
         (CUTS, {"extraction_total": 1}, [5, 12, 26], [1.2, 1.4, 4]),
         ([(0, 0.15), (0.15, 0.4)], {}, range(4), [0.1, 0.15, 0.3, 0.4]),
         ([(3.5, 100)], {"per": "shot-middle"}, [37], [4]),
@@ -66,7 +66,7 @@ def test_windows_restart_in_each_segment(
 def test_audio_segments_and_their_metadata(format: str, tmp_path: Path) -> None:
     samples = np.repeat(np.array([0, 8192, 16384], np.int16), [4000, 2400, 3600])[:, None]
     audio, parts = write_audio(tmp_path / "a.wav", samples), [[0, 0.25], [0.25, 0.4], [0.4, 0.625]]
-    run: dict[str, Any] = {"output_path": tmp_path / "out", "on_extraction": f"save_{format}"}
+    run: dict[str, Any] = {"output": tmp_path / "out", "format": f"save_{format}"}
     list(extract(audio, "loudness", segments=table(tmp_path, parts, str(audio)), **run))
     saved = load_features(tmp_path / "out")
     assert saved.values["loudness"].ravel().tolist() == [0, 0, 0.25, 0.5, 0.5]
@@ -102,7 +102,7 @@ def test_extraction_total_applies_per_segment(name: str, tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rate", [{"extraction_fps": 1}, {"extraction_fps": 0.2}, {"extraction_total": 1}])
+@pytest.mark.parametrize("rate", [{"fps": 1}, {"fps": 0.2}, {"extraction_total": 1}])
 @pytest.mark.parametrize("gap", [0, 200])
 def test_sparse_decoding_selects_the_frames_of_a_full_decode(rate: dict[str, Any], gap: int, tmp_path: Path) -> None:
     frames = [np.full((16, 16, 3), k % 250, np.uint8) for k in range(500)]

@@ -44,7 +44,7 @@ def run(video: Path | Video, features: str, **settings: Any) -> dict[str, Outcom
 def test_each_sentence_gets_one_embedding_and_its_text(
     format: str, talk: Path, transcribed: list[object], tmp_path: Path
 ) -> None:
-    saving = {"output_path": tmp_path, "on_extraction": format}
+    saving = {"output": tmp_path, "format": format}
     run(talk, "speech,colour", per="sentence", **saving)
     pairs = load_features(tmp_path, feature="colour")
     assert pairs.texts == list(pairs.to_pandas()["text"]) == SENTENCES
@@ -56,9 +56,9 @@ def test_each_sentence_gets_one_embedding_and_its_text(
 
 
 def test_saved_speech_is_reused(talk: Path, transcribed: list[object], tmp_path: Path) -> None:
-    run(talk, "speech", output_path=tmp_path)
-    (planned,) = plan(talk, "colour", segments="sentences", extraction_fps=2, output_path=tmp_path)
-    outcomes = run(talk, "colour,loudness", segments="sentences", extraction_fps=2, output_path=tmp_path)
+    run(talk, "speech", output=tmp_path)
+    (planned,) = plan(talk, "colour", segments="sentences", fps=2, output=tmp_path)
+    outcomes = run(talk, "colour,loudness", segments="sentences", fps=2, output=tmp_path)
     assert outcomes["speech"].status == "skipped" and len(transcribed) == len(SPOKEN)
     assert outcomes["colour"].features.texts == [SENTENCES[0]] * 2 + [SENTENCES[1]] * 2
     assert outcomes["colour"].features.start_seconds.tolist() == [1, 1.5, 3, 3.5]
@@ -71,11 +71,11 @@ def test_loaded_extractor_transcribes_a_time_range(talk: Path) -> None:
     assert pairs.texts == ["Good bye!"] and pairs.start_seconds.tolist() == [3]
 
 
-@pytest.mark.parametrize("settings", [{}, {"on_extraction": "lance", "dtype": "int8"}])
+@pytest.mark.parametrize("settings", [{}, {"format": "lance", "dtype": "int8"}])
 def test_video_without_speech_has_no_sentences(settings: dict[str, str], tmp_path: Path) -> None:
     silent = write_audio(tmp_path / "silent.mkv", dictate([SILENCE] * 2), pictures=FRAMES[:25])
     for status in ("done", "skipped"):
-        outcome = run(silent, "colour", per="sentence", output_path=tmp_path / "out", **settings)["colour"]
+        outcome = run(silent, "colour", per="sentence", output=tmp_path / "out", **settings)["colour"]
         assert (outcome.status, outcome.features.texts, outcome.features.embeddings.shape) == (status, [], (0, 5))
 
 
@@ -87,6 +87,6 @@ def test_video_without_audio_fails_with_the_cause(tmp_path: Path) -> None:
 def test_conflicting_requests_are_refused(talk: Path, tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match='use per="shot"'):
         run(talk, "colour", per="sentence", segments="shots")
-    run(talk, "colour", output_path=tmp_path, on_extraction="lance")
+    run(talk, "colour", output=tmp_path, format="lance")
     with pytest.raises(SettingsError, match="no text column"):
-        run(talk, "colour", per="sentence", output_path=tmp_path, on_extraction="lance")
+        run(talk, "colour", per="sentence", output=tmp_path, format="lance")

@@ -79,8 +79,8 @@ def assert_same(actual: Features, expected: Features) -> None:
 
 def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any) -> Features:
     """Detect the shots in a run of their own, so that they are all known before the feature starts."""
-    list(extract(video, "shots", output_path=folder, **settings.get("shots", {})))
-    detected, outcome = extract(video, "shots,colour", segments="shots", output_path=folder, **settings)
+    list(extract(video, "shots", output=folder, **settings.get("shots", {})))
+    detected, outcome = extract(video, "shots,colour", segments="shots", output=folder, **settings)
     assert (detected.status, outcome.status) == ("skipped", "done"), outcome.reason
     return outcome.features
 
@@ -90,17 +90,17 @@ def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any)
     ("settings", "time_range"),
     [
         ({}, (2.5, 20.1)),
-        ({"extraction_fps": 1, "shots": {"transitions": "drop"}}, (None, None)),
-        ({"extraction_fps": 0.1}, (None, None)),  # time steps that would last far beyond the cut
-        ({"extraction_fps": 0.1}, (2.5, 20.1)),
-        ({"extraction_fps": 2, "per": "shot", "min_change": 0.3}, (2.5, 20.1)),
+        ({"fps": 1, "shots": {"transitions": "drop"}}, (None, None)),
+        ({"fps": 0.1}, (None, None)),  # time steps that would last far beyond the cut
+        ({"fps": 0.1}, (2.5, 20.1)),
+        ({"fps": 2, "per": "shot", "min_change": 0.3}, (2.5, 20.1)),
     ],
 )
 def test_video_is_decoded_once(
     settings: dict[str, Any], time_range: Any, film: Path, passes: list[int], tmp_path: Path
 ) -> None:
     video = Video(film, *time_range)
-    _, fused = extract(video, "shots,colour", segments="shots", output_path=tmp_path / "fused", **settings)
+    _, fused = extract(video, "shots,colour", segments="shots", output=tmp_path / "fused", **settings)
     assert len(passes) == 1 and len(fused.features.record["source"]["segments"]) >= 4
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved", **settings))
 
@@ -125,7 +125,7 @@ def test_overflow_resumes_in_a_second_pass(
     caplog.set_level(logging.INFO, "video_features")
     colors = [(250 * (k in (40, 450)), 250 * (300 <= k < 600), 70 + 7 * k % 180) for k in range(FRAMES)]
     video = write_video(tmp_path / "fade.mp4", [np.full((16, 16, 3), color, np.uint8) for color in colors])
-    _, fused = extract(video, "colour", segments="shots", output_path=tmp_path / "fused")
+    _, fused = extract(video, "colour", segments="shots", output=tmp_path / "fused")
     assert passes == [FRAMES, FRAMES] and caplog.text.count("Decoding a video twice") == 1
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved"))
 
@@ -135,10 +135,10 @@ def test_overflow_resumes_in_a_second_pass(
     "settings",
     [
         {"extraction_total": 1},
-        {"per": "shot-middle", "extraction_fps": 1},
-        {"shots": {"max_seconds": 3}, "extraction_fps": 1},
-        {"shots": {"min_seconds": 3}, "extraction_fps": 1},
-        {"memory_limit": "4MB", "extraction_fps": 1},
+        {"per": "shot-middle", "fps": 1},
+        {"shots": {"max_seconds": 3}, "fps": 1},
+        {"shots": {"min_seconds": 3}, "fps": 1},
+        {"memory_limit": "4MB", "fps": 1},
     ],
 )
 def test_other_settings_take_a_sparse_second_pass(
@@ -155,10 +155,10 @@ def test_suggested_memory_limit_allows_one_pass(
 ) -> None:
     monkeypatch.setattr(get_memory_budget(), "limit", get_memory_budget().limit)  # restores it afterward
     caplog.set_level(logging.INFO, "video_features")
-    list(extract(film, "colour", segments="shots", extraction_fps=1, memory_limit="4MB"))
+    list(extract(film, "colour", segments="shots", fps=1, memory_limit="4MB"))
     (message,) = (message for message in caplog.messages if "Decoding twice" in message)
     passes.clear()
-    list(extract(film, "colour", segments="shots", extraction_fps=1, memory_limit=message.split()[-1]))
+    list(extract(film, "colour", segments="shots", fps=1, memory_limit=message.split()[-1]))
     assert passes == [FRAMES]
 
 

@@ -62,7 +62,7 @@ def bytes_read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
 
 def run(inputs: Any, **settings: Any) -> list[vf.Outcome]:
     archive._get_kept_archives.cache_clear()  # as in a new process
-    return list(vf.extract(inputs, "quality", **{"output_path": "out", **settings}))
+    return list(vf.extract(inputs, "quality", **{"output": "out", **settings}))
 
 
 def statuses(outcomes: Iterable[vf.Outcome]) -> list[str]:
@@ -108,7 +108,7 @@ def test_compressed_archive_is_read_once(name: str, clips: Clips, bytes_read: Co
     assert statuses(run(name)) == ["skipped"] * 5
     assert bytes_read.pop(name) < 0.1 * size
     backward = [f"{name}/{member}" for member in reversed(clips)]
-    assert [outcome.features.name for outcome in run(backward, output_path="other")] == list("edcba")
+    assert [outcome.features.name for outcome in run(backward, output="other")] == list("edcba")
     assert bytes_read.pop(name) < 1.2 * size
 
 
@@ -199,8 +199,8 @@ def test_frames_are_read_in_the_order_of_their_names(name: str, folder: str) -> 
     assert progress() == (1, 0, 0)
     np.testing.assert_array_equal(vf.load_features("out", video="walk").embeddings, expected)
     write_archive(f"v/{name}", members | {key.replace("img", "flow"): b"x" for key in members})
-    assert "several series" in run("v", source_fps=1, output_path=None)[0].reason
-    (outcome,) = run("v", source_fps=1, pattern="img_%d.png", output_path=None)
+    assert "several series" in run("v", source_fps=1, output=None)[0].reason
+    (outcome,) = run("v", source_fps=1, pattern="img_%d.png", output=None)
     np.testing.assert_array_equal(outcome.features.embeddings, expected)
 
 
@@ -289,7 +289,7 @@ def test_pattern_without_a_match_is_named(clips: Clips, caplog: pytest.LogCaptur
 def test_cells_with_one_file_name_need_names(clips: Clips) -> None:
     cells = {name: {"bytes": clips[f"{name}.mp4"], "path": "video.mp4"} for name in "ab"}
     assert "dictionary of unique names" in run(list(cells.values()))[1].reason
-    assert statuses(run(cells, output_path="named")) == ["done", "done"]
+    assert statuses(run(cells, output="named")) == ["done", "done"]
 
 
 def test_videos_in_memory(clips: Clips) -> None:
@@ -299,7 +299,7 @@ def test_videos_in_memory(clips: Clips) -> None:
         for source in (content, file, {"bytes": content, "path": "a.mp4"}, {"bytes": None, "path": "a.mp4"}):
             check_equal(vf.load("quality").extract(source), content)
             for inputs in (source, [source], {"id": source}):
-                (outcome,) = run(inputs, output_path=None)
+                (outcome,) = run(inputs, output=None)
                 check_equal(outcome.features, content)
     assert statuses(run({"id": content}) + run({"id": content})) == ["done", "skipped"]
 
@@ -329,7 +329,7 @@ def test_npy_of_frames() -> None:
 def test_search_and_viewer_read_members(clips: Clips, installed_families: None) -> None:
     from support import viewer_run
 
-    list(vf.extract(write_archive("s.tar.gz", clips), "colour", output_path="out", device="cpu"))
+    list(vf.extract(write_archive("s.tar.gz", clips), "colour", output="out", device="cpu"))
     assert vf.search("out", like="s.tar.gz/b.mp4@0.1")
     with viewer_run.serving(Path("out")) as address:
         video = viewer_run.fetch(address, "api/run")[1]["videos"][0]

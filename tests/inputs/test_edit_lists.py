@@ -152,7 +152,7 @@ def test_more_than_999_shots_at_120_fps(tmp_path: Path, monkeypatch: pytest.Monk
     cut_before(monkeypatch, [])
     fps, (frame,) = Fraction(120), gray_frames(1)
     video = write_video(tmp_path / "a.mp4", [frame] * 1010, fps=fps)
-    list(extract(video, "shots", max_seconds=0.00834, output_path=tmp_path / "out"))
+    list(extract(video, "shots", max_seconds=0.00834, output=tmp_path / "out"))
     (outcome,) = convert(tmp_path / "out", "edl", tmp_path / "lists")
     first, second = (listed_frames(file, fps) for file in outcome.files)
     assert len(first) == 999 and first + second == [(k, k + 1) for k in range(1010)]

@@ -56,8 +56,8 @@ def test_label_file_applies_to_the_only_video_or_the_matching_stem(name: str) ->
 @pytest.mark.slow
 def test_label_file_matching_holds_in_workers_and_retries() -> None:
     Path("a.srt").write_text(LABELS["a.srt"])
-    assert starts(["a.mp4", "b.mp4"], "a.srt", output_path="out", isolate=True) == [[0.2, 1], None]
-    assert starts([], "a.srt", output_path="out", retry_failed=True) == [None]
+    assert starts(["a.mp4", "b.mp4"], "a.srt", output="out", isolate=True) == [[0.2, 1], None]
+    assert starts([], "a.srt", output="out", retry_failed=True) == [None]
 
 
 def test_label_file_without_its_video_is_rejected() -> None:

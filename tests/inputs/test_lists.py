@@ -358,12 +358,12 @@ def test_invalid_shard_is_rejected(shard: str) -> None:
 @pytest.mark.slow
 def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(30))
-    settings = {"model_name": "tf_efficientnet_lite0", "device": "cpu"}
+    settings = {"model": "tf_efficientnet_lite0", "device": "cpu"}
     (full,) = extract(video, "timm", **settings)
     (tmp_path / "parts.csv").write_text(f"path,start_seconds,end_seconds,id\n{video},0.2,0.52,x\n{video},1,,\n")
     segments = read_list(str(tmp_path / "parts.csv"))
     assert [planned.shapes["timm"]["timm"] for planned in plan(segments, "timm", **settings)] == [(8, 1280), (5, 1280)]
-    first, second = extract(segments, "timm", output_path=tmp_path / "out", **settings)
+    first, second = extract(segments, "timm", output=tmp_path / "out", **settings)
     assert (first.status, second.status) == ("done", "done")
     assert full.features is not None and first.features is not None
     assert first.files[0].name == "x_timm.npy" and second.files[0].name == "a_1__timm.npy"
@@ -371,9 +371,9 @@ def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
     assert np.allclose(saved, expected, rtol=1e-4, atol=1e-4 * np.abs(expected).max())
     assert first.features.start_seconds.tolist() == pytest.approx([0.04 * k for k in range(5, 13)])
     assert first.video_seconds == pytest.approx(0.32, abs=0.05)
-    again = extract([*segments, Video(video, 0, 0.4, "x")], "timm", output_path=tmp_path / "out", **settings)
+    again = extract([*segments, Video(video, 0, 0.4, "x")], "timm", output=tmp_path / "out", **settings)
     statuses = [(outcome.status, outcome.reason) for outcome in again]
     assert [status for status, _ in statuses] == ["skipped", "skipped", "failed"]
-    (other,) = extract(Video(video, 0, 0.4, "x"), "timm", output_path=tmp_path / "out", **settings)
+    (other,) = extract(Video(video, 0, 0.4, "x"), "timm", output=tmp_path / "out", **settings)
     assert "another segment: expected from 0 s to 0.4 s, found from 0.2 s to 0.52 s" in other.reason
     assert other.reason.startswith(f"{video} [0-0.4 s]: ")

@@ -229,7 +229,7 @@ def test_long_titles_are_shortened(format: str) -> None:
     paths = [write(f"v/{'山の旅と海' * 16}{number}.avi", encode(number)) for number in (1, 2)]
     write(f"v/{'n' * 220}.avi", encode(3))
     for expected in ("done", "skipped"):
-        outcomes = extract("v", "colour", output_path="out", on_extraction=format, device="cpu")
+        outcomes = extract("v", "colour", output="out", format=format, device="cpu")
         assert [outcome.status for outcome in outcomes] == [expected] * 3
     assert [to_content(load_features("out", video=path).embeddings[0]) for path in paths] == [1, 2]
     assert open_index("out").videos[0].name == "n" * 220
@@ -245,7 +245,7 @@ def test_duplicates_keeps_the_best_file() -> None:
     write_copy("v/large excerpt.mp4", 50, 96)
     write_copy("v/#recycle/larger.mp4", 113, 96)
     Path("v/a link.mp4").symlink_to("day/original.mp4")
-    list(extract(["v/#recycle/larger.mp4", "v"], "colour", recursive=True, output_path="out", device="cpu"))
+    list(extract(["v/#recycle/larger.mp4", "v"], "colour", recursive=True, output="out", device="cpu"))
     result = find_duplicates("out", 0.01, with_flat=True)
     assert [portable(os.path.relpath(video.path)) for video in result.keep] == ["v/day/original.mp4"]
 
@@ -256,7 +256,7 @@ def test_target_of_a_link_is_not_its_duplicate(store: str, prefer: list[str]) ->
     target = write(f"{store}/a.avi", encode(1))
     Path("split").mkdir()
     Path("split/b.avi").symlink_to(target.absolute())
-    list(extract([target, "split/b.avi"], "colour", output_path="out", device="cpu"))
+    list(extract([target, "split/b.avi"], "colour", output="out", device="cpu"))
     (kept,) = find_duplicates("out", 0.01, with_flat=True, prefer=prefer).keep
     assert portable(os.path.relpath(kept.path)) == f"{store}/a.avi"
 

@@ -201,7 +201,7 @@ def test_source_without_audio_fails(tmp_path: Path, vggish_weights: Path) -> Non
     text.write_text("no sound")
     frames = np.zeros((4, 8, 8, 3), np.uint8)
     outcomes = [
-        *extract([silent, text], "vggish", weights=vggish_weights, output_path=tmp_path / "out"),
+        *extract([silent, text], "vggish", weights=vggish_weights, output=tmp_path / "out"),
         *extract(frames, "vggish", weights=vggish_weights, source_fps=25),
     ]
     assert [outcome.status for outcome in outcomes] == ["failed"] * 3
@@ -225,7 +225,7 @@ def test_cover_art_is_not_a_video(tmp_path: Path, small_vggish: Load, vggish_wei
             packet.stream = audio
         written.mux([*cover.encode(frame), *cover.encode()])
         written.mux(packets)
-    settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": {"model_name": "tf_efficientnet_lite0"}}
+    settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": {"model": "tf_efficientnet_lite0"}}
     audio_outcome, video_outcome = extract(tmp_path / "cover.mp3", ["vggish", "timm"], **settings)
     assert audio_outcome.features is not None and len(audio_outcome.features) == 2
     assert "cover.mp3: no video stream in it, only audio (mp3), cover art (png)" in video_outcome.reason
@@ -315,7 +315,7 @@ def test_damaged_audio_fails_and_saves_nothing(
     reason: str,
 ) -> None:
     path = break_it(write_audio(tmp_path / name, tones(10, 48_000), rate=48_000, codec=codec))
-    (outcome,) = extract(path, "vggish", weights=vggish_weights, output_path=tmp_path / "out")
+    (outcome,) = extract(path, "vggish", weights=vggish_weights, output=tmp_path / "out")
     assert outcome.status == "failed" and outcome.features is None
     assert outcome.reason.startswith(f"{path}: ")
     assert re.search(reason, outcome.reason), outcome.reason
@@ -418,7 +418,7 @@ def test_damaged_audio_does_not_fail_video_features(tmp_path: Path, small_vggish
         tmp_path / "a.mp4", tones(3, 48_000), rate=48_000, codec="aac", pictures=(p for p in gray_frames(40))
     )
     garbled(path, 0.5, 0.52)
-    settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": {"model_name": "tf_efficientnet_lite0"}}
+    settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": {"model": "tf_efficientnet_lite0"}}
     audio_outcome, video_outcome = extract(path, ["vggish", "timm"], **settings)
     assert audio_outcome.status == "failed" and "decoding failed after 1." in audio_outcome.reason
     assert video_outcome.status == "done" and video_outcome.features is not None and len(video_outcome.features) == 40
@@ -436,7 +436,7 @@ def test_audio_and_video_share_one_pass(
         lambda self, *given, **more: readings.append(self.location) or samples(self, *given, **more),
     )
     path = write_audio(tmp_path / "a.mp4", tones(2, 48_000), rate=48_000, codec="aac", pictures=gray_frames(40))
-    timm = {"model_name": "tf_efficientnet_lite0", "extraction_total": 4}
+    timm = {"model": "tf_efficientnet_lite0", "extraction_total": 4}
     settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": timm}
     together = {outcome.feature: outcome.features for outcome in extract(path, "timm,vggish", **settings)}
     assert readings == [str(path)]

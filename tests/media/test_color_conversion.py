@@ -104,13 +104,13 @@ def test_default_matrix_is_bt601(tmp_path: Path) -> None:
 
 def test_colours_setting_is_saved_only_when_not_default(tmp_path: Path, installed_families: None) -> None:
     path = write(tmp_path / "a.mp4")
-    settings: dict[str, Any] = {"output_path": tmp_path / "out", "device": "cpu"}
+    settings: dict[str, Any] = {"output": tmp_path / "out", "device": "cpu"}
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
-    assert [done.status for done in extract(path, "colour", colours="bt601", **settings)] == ["skipped"]
-    (other,) = extract(path, "colour", colours="tagged", **settings)
+    assert [done.status for done in extract(path, "colour", colors="bt601", **settings)] == ["skipped"]
+    (other,) = extract(path, "colour", colors="tagged", **settings)
     assert other.status == "failed" and "colours was not set and is tagged" in other.reason
     with pytest.raises(SettingsError, match="colours"):
-        load("colour", colours="bt709")
+        load("colour", colors="bt709")
 
 
 def test_arrays_are_unaffected() -> None:

@@ -101,7 +101,7 @@ def test_damaged_frames_are_kept_dropped_or_rejected(tmp_path: Path, codec: str,
 def test_low_rates_and_segments_match_a_full_decode(tmp_path: Path, damaged: str, installed_families: None) -> None:
     path = lossy(tmp_path / "a", every=150, suffix=".mkv")
     whole, _ = read(path, damaged=damaged)
-    slow = load("colour", device="cpu", damaged=damaged, extraction_fps=4)
+    slow = load("colour", device="cpu", damaged=damaged, fps=4)
     for start, features in ((None, slow.extract(path)), (2, slow.extract(path, start_seconds=2, end_seconds=3))):
         assert len(features) == (16 if start is None else 4)
         for seconds, embedding in zip(features.start_seconds, features.values["colour"], strict=True):

@@ -117,7 +117,7 @@ def test_raw_stream_muxed_at_its_frame_rate_is_not_slowed_down(tmp_path: Path, s
     assert outcome.features.start_seconds == pytest.approx(np.arange(COUNT) / 25, abs=1e-3)
     (warning,) = outcome.warnings
     assert "give each field of the video the duration of a frame; reading it at the codec's 25 frames" in warning
-    (planned,) = plan(video, "colour", extraction_fps=5)
+    (planned,) = plan(video, "colour", fps=5)
     assert planned.frames["colour"] == 8
     (part,) = extract([Video(video, 0.8, 1.2)], "colour", device="cpu")
     assert part.features is not None and part.features.start_seconds == pytest.approx(np.arange(20, 30) / 25, abs=1e-3)

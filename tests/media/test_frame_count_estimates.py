@@ -51,7 +51,7 @@ def test_dry_run_predicts_the_frame_count(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     video = WRITE[name](path) if name in WRITE else write_video(path, gray_frames(40), codec=RAW[name], b_frames=2)
     settings: dict[str, Any]
-    for settings in ({}, {"extraction_fps": 5}, {"extraction_fps": 25}, {"extraction_total": 3}):
+    for settings in ({}, {"fps": 5}, {"fps": 25}, {"extraction_total": 3}):
         (outcome,) = extract(video, "colour", device="cpu", **settings)
         assert outcome.features is not None, outcome.reason
         (planned,) = plan(video, "colour", **settings)

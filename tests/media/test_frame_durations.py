@@ -78,13 +78,13 @@ def resting(fps: Fraction) -> list[int]:
 @pytest.mark.parametrize("name", HELD_FRAMES)
 def test_held_frame_is_repeated_at_a_constant_rate(video: Callable[[str], Path], name: str) -> None:
     for fps in (1, 0.5, 4):
-        outcome = extracted(video(name), extraction_fps=fps)
+        outcome = extracted(video(name), fps=fps)
         assert frame_indices(outcome) == resting(Fraction(fps))
         assert outcome.warnings == ()
-        (planned,) = plan(video(name), "colour", extraction_fps=fps)
+        (planned,) = plan(video(name), "colour", fps=fps)
         assert planned.is_estimate or planned.frames["colour"] == len(outcome.features or ())
     for gaps in ("skip", "fail"):  # none is in the file
-        assert frame_indices(extracted(video(name), extraction_fps=1, gaps=gaps)) == resting(Fraction(1))
+        assert frame_indices(extracted(video(name), fps=1, gaps=gaps)) == resting(Fraction(1))
     every = extracted(video(name))
     assert frame_indices(every) == list(range(len(STARTS))) and every.warnings == ()
     (planned,) = plan(video(name), "colour")
@@ -101,7 +101,7 @@ def test_extraction_total_and_segments_match_a_full_decode(video: Callable[[str]
     for start, end in ((6, 11), (24, 26.5), (30, None)):
         part = Video(video(name), start, end)
         stop = None if end is None else int(2 * end)
-        assert frame_indices(extracted(part, extraction_fps=2)) == whole[2 * start : stop]
+        assert frame_indices(extracted(part, fps=2)) == whole[2 * start : stop]
         (planned,) = plan([part], "colour")
         assert planned.is_estimate
 
@@ -111,9 +111,9 @@ def test_last_frame_keeps_its_duration_after_a_long_hold(tmp_path: Path, name: s
     starts = [*range(36), 300, 600, 601, 900]  # in tenths of a second
     video = write_video(tmp_path / name, gray_frames(40), fps=Fraction(10), pts=starts.__getitem__, b_frames=2)
     for fps in (0.3, 1, 4):  # frames are skipped at low rates
-        outcome = extracted(video, extraction_fps=fps)
+        outcome = extracted(video, fps=fps)
         assert len(frame_indices(outcome)) == round_half_away(Fraction(901, 10) * Fraction(fps).limit_denominator(10))
-        part = extracted(Video(video, 70), extraction_fps=fps)
+        part = extracted(Video(video, 70), fps=fps)
         assert frame_indices(part) == frame_indices(outcome)[-len(frame_indices(part)) :]
         assert part.features is not None and outcome.features is not None
         assert part.features.start_seconds[-1] == outcome.features.start_seconds[-1]
@@ -149,9 +149,9 @@ STILLS: dict[str, Callable[[Path], Path]] = {
 
 @pytest.mark.parametrize("name", STILLS)
 def test_single_frame_with_audio_lasts_its_declared_duration(video: Callable[[str], Path], name: str) -> None:
-    outcome = extracted(video(name), extraction_fps=1)
+    outcome = extracted(video(name), fps=1)
     assert frame_indices(outcome) == [0] * 40 and outcome.warnings == ()
-    (planned,) = plan(video(name), "colour", extraction_fps=1)
+    (planned,) = plan(video(name), "colour", fps=1)
     assert planned.frames["colour"] == 40
     five = extracted(video(name), extraction_total=5).features
     assert five is not None and five.start_seconds == pytest.approx([0, 8, 16, 24, 32], abs=0.05)
@@ -161,7 +161,7 @@ def test_single_frame_with_audio_lasts_its_declared_duration(video: Callable[[st
 @pytest.mark.parametrize("name", [*HELD_FRAMES, *STILLS])
 def test_resampling_matches_ffmpeg(video: Callable[[str], Path], name: str) -> None:
     for fps in (1, 0.5):
-        assert frame_indices(extracted(video(name), extraction_fps=fps)) == by_ffmpeg(video(name), fps)
+        assert frame_indices(extracted(video(name), fps=fps)) == by_ffmpeg(video(name), fps)
 
 
 # --- gaps
@@ -176,15 +176,15 @@ def jumping(path: Path, seconds: int = 60, codec: str = "mpeg2video") -> Path:
 @pytest.mark.parametrize("codec", ["mpeg2video", "libx264"])
 def test_gap_is_held_skipped_or_rejected(tmp_path: Path, codec: str) -> None:
     video = jumping(tmp_path / "a.ts", codec=codec)
-    held = extracted(video, extraction_fps=5, gaps="hold")
+    held = extracted(video, fps=5, gaps="hold")
     assert frame_indices(held)[4:300] == [19] * 296 and len(frame_indices(held)) == pytest.approx(61.6 * 5, abs=1)
     (warning,) = held.warnings
     assert warning.startswith("the video timestamps have 1 gap, 60.04 s in all, the first at 0.76 s: the frame before")
-    left_out = extracted(video, extraction_fps=5)
+    left_out = extracted(video, fps=5)
     assert left_out.features is not None and len(left_out.features) == 8
     seconds = np.array([0, 1, 2, 3, 304, 305, 306, 307]) / 5  # at 0.8 + 60 s the frames go on
     assert left_out.features.start_seconds == pytest.approx(seconds, abs=0.21)
-    refused = extracted(video, extraction_fps=5, gaps="fail")
+    refused = extracted(video, fps=5, gaps="fail")
     assert 'the video timestamps jump from 0.76 s to 60.8 s; gaps="skip"' in refused.reason
 
 
@@ -200,9 +200,9 @@ def test_extraction_total_includes_or_excludes_gaps(tmp_path: Path) -> None:
 
 def test_video_left_empty_by_skipped_gaps_is_explained(tmp_path: Path) -> None:
     video = jumping(tmp_path / "a.ts", seconds=20)
-    reason = extracted(video, extraction_fps=0.2).reason
+    reason = extracted(video, fps=0.2).reason
     assert '20.04 s in timestamp gaps are skipped; gaps="hold" repeats the frame before a gap' in reason
-    assert len(frame_indices(extracted(video, extraction_fps=0.2, gaps="hold"))) == 4
+    assert len(frame_indices(extracted(video, fps=0.2, gaps="hold"))) == 4
 
 
 def test_jump_with_continuous_audio_is_not_a_gap(tmp_path: Path) -> None:
@@ -222,10 +222,10 @@ def test_jump_with_continuous_audio_is_not_a_gap(tmp_path: Path) -> None:
     lecture = written("lecture.ts", lambda k: k)
     interrupted = written("interrupted.ts", lambda k: k if k < 13_000 else k + 30 * 16_000)
     for gaps in ("skip", "fail"):
-        outcome = extracted(lecture, extraction_fps=1, gaps=gaps)
+        outcome = extracted(lecture, fps=1, gaps=gaps)
         assert len(frame_indices(outcome)) == 32 and not [text for text in outcome.warnings if "gap" in text]
-    assert len(frame_indices(extracted(interrupted, extraction_fps=1, gaps="skip"))) == 2
-    assert "the video timestamps jump" in extracted(interrupted, extraction_fps=1, gaps="fail").reason
+    assert len(frame_indices(extracted(interrupted, fps=1, gaps="skip"))) == 2
+    assert "the video timestamps jump" in extracted(interrupted, fps=1, gaps="fail").reason
 
 
 def test_frame_times_override_a_far_too_short_duration(tmp_path: Path) -> None:
@@ -236,7 +236,7 @@ def test_frame_times_override_a_far_too_short_duration(tmp_path: Path) -> None:
     tag = data.index(b"00:01:")
     data[tag : tag + 9] = b"00:00:00."
     video.write_bytes(data)
-    outcome = extracted(video, extraction_fps=1)
+    outcome = extracted(video, fps=1)
     assert frame_indices(outcome) == [k for k in range(9) for _ in range(9)]
     (warning,) = outcome.warnings
     assert "declares a duration of 0.04 s, but the frames last 81.04 s" in warning

@@ -183,7 +183,7 @@ def test_segments_and_low_rates_give_the_same_frames(
     whole = load("colour", device="cpu", **options).extract(path)
     part = load("colour", device="cpu", **options).extract(path, start_seconds=2, end_seconds=3)
     assert np.array_equal(part.values["colour"], whole.values["colour"][50:75])
-    sparse = load("colour", device="cpu", extraction_fps=2.5, **options).extract(path)
+    sparse = load("colour", device="cpu", fps=2.5, **options).extract(path)
     assert np.array_equal(sparse.values["colour"], whole.values["colour"][4::10])
 
 
@@ -217,7 +217,7 @@ def test_frames_are_decoded_once_unless_their_options_differ(tmp_path: Path) -> 
 
 def test_outputs_with_other_filters_conflict(tmp_path: Path, installed_families: None) -> None:
     path = write(tmp_path / "a.mp4", aspect=Fraction(4, 3))
-    settings: dict[str, Any] = {"output_path": tmp_path / "out", "device": "cpu"}
+    settings: dict[str, Any] = {"output": tmp_path / "out", "device": "cpu"}
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     assert [done.status for done in extract(path, "colour", square_pixels=False, **settings)] == ["skipped"]
     (other,) = extract(path, "colour", square_pixels=True, **settings)

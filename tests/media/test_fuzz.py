@@ -94,7 +94,7 @@ def test_frame_with_a_far_too_late_timestamp_is_treated_as_a_clock_reset(
     frames = [*range(frame_index), *[frame_index - 1] * (50 - frame_index), *range(frame_index, 20)]
     packets = packets_of(video)
     assert packets.seconds == pytest.approx(len(frames) / 25)
-    (outcome,) = extract(str(video), "colour", device="cpu", extraction_fps=25)
+    (outcome,) = extract(str(video), "colour", device="cpu", fps=25)
     assert outcome.features is not None, outcome.reason
     assert [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]] == frames
     assert len(frames) <= packets.most_rows(25) <= len(frames) + 1

@@ -143,8 +143,8 @@ def test_animated_webp_is_detected_by_content(tmp_path: Path) -> None:
 
 def test_animation_supports_rates_and_segments(tmp_path: Path, installed_families: None) -> None:
     path = animation(tmp_path / "a.webp", lossless=True)
-    (planned,) = plan(path, "colour", extraction_fps=5)
-    (done,) = extract(path, "colour", extraction_fps=5, device="cpu")
+    (planned,) = plan(path, "colour", fps=5)
+    (done,) = extract(path, "colour", fps=5, device="cpu")
     assert done.features is not None and planned.seconds == 1.773
     # Frames start at 0, 0.2, 0.24, 1.24, 1.573 and 1.653 s, which is at ticks 0, 1, 1, 6, 8, 8 and, at the end, 9.
     frame_of_tick = [0, 2, 2, 2, 2, 2, 3, 3, 5]
@@ -246,8 +246,8 @@ def test_single_image_gives_one_embedding_at_any_rate(
     tmp_path: Path, name: str, rate: float | None, installed_families: None
 ) -> None:
     quarters().save(tmp_path / name, quality=95)
-    (planned,) = plan(tmp_path / name, "colour", extraction_fps=rate)
-    (done,) = extract(tmp_path / name, "colour", extraction_fps=rate, device="cpu")
+    (planned,) = plan(tmp_path / name, "colour", fps=rate)
+    (done,) = extract(tmp_path / name, "colour", fps=rate, device="cpu")
     assert done.features is not None, done.reason
     assert planned.shapes["colour"]["colour"] == (1, 5)
     mean = np.mean(BRIGHTNESS)
@@ -259,5 +259,5 @@ def test_jpeg_of_a_usual_size_gives_one_embedding_at_a_low_rate(tmp_path: Path, 
     PIL.Image.fromarray(np.random.default_rng(0).integers(256, size=(128, 128, 3), dtype=np.uint8)).save(
         tmp_path / "a.jpg"
     )
-    (done,) = extract(tmp_path / "a.jpg", "colour", extraction_fps=1, device="cpu")
+    (done,) = extract(tmp_path / "a.jpg", "colour", fps=1, device="cpu")
     assert done.status == "done" and len(done.features) == 1

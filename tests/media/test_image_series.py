@@ -71,7 +71,7 @@ def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
         write_images(tmp_path / "raw" / name, ["img_1.png", "img_2.png", "flow_1.png", "flow_2.png", "flow_3.png"])
     for pattern, status in [("img_%d.png", "done"), ("*/img_%d.png", "skipped"), ("flow_%d.png", "done")]:
         outcomes = extract(
-            tmp_path / "raw", "quality", pattern=pattern, source_fps=1, output_path=tmp_path / "out", prune=True
+            tmp_path / "raw", "quality", pattern=pattern, source_fps=1, output=tmp_path / "out", prune=True
         )
         assert [outcome.status for outcome in outcomes] == [status, status]
     videos = open_index(tmp_path / "out").videos

@@ -176,13 +176,13 @@ def test_only_the_best_variant_is_read(is_remote: bool, tmp_path: Path) -> None:
 
 
 def test_hls_supports_resuming_dry_runs_and_segments(parts: Path, tmp_path: Path, installed_families: None) -> None:
-    rate, part = {"extraction_fps": 12.5}, {"start_seconds": 0.2, "end_seconds": 0.4}
+    rate, part = {"fps": 12.5}, {"start_seconds": 0.2, "end_seconds": 0.4}
     with served(parts) as (url, _):
         remote, local = f"{url}/a.m3u8?sig=1", parts / "a.m3u8"
         estimates = [next(plan(path, "colour", **rate)) for path in (remote, local)]
         assert estimates[0].shapes == estimates[1].shapes and estimates[0].seconds == estimates[1].seconds
         for expected in ("done", "skipped"):
-            (outcome,) = extract(remote, "colour", output_path=tmp_path, device="cpu", **rate)
+            (outcome,) = extract(remote, "colour", output=tmp_path, device="cpu", **rate)
             assert outcome.status == expected
         colour = load("colour", device="cpu", **rate)
         np.testing.assert_array_equal(np.load(*tmp_path.rglob("a_colour.npy")), colour.extract(local).values["colour"])

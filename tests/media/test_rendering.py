@@ -99,9 +99,9 @@ def test_tone_mapping_matches_ffmpeg(
 
 def test_hdr_warns_once_and_the_setting_is_recorded(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = write_hdr(tmp_path / "a.mp4", "arib-std-b67", "libx264", frames=100)
-    (default,) = extract(path, "colour", extraction_fps=1)
+    (default,) = extract(path, "colour", fps=1)
     assert len(caplog.messages) == 1 and "HDR (HLG)" in default.warnings[0] and "tone_map=" in default.warnings[0]
-    (mapped,) = extract(path, "colour", extraction_fps=1, tone_map="mobius")
+    (mapped,) = extract(path, "colour", fps=1, tone_map="mobius")
     assert len(caplog.messages) == 1 and default.features is not None and mapped.features is not None
     assert mapped.features.record["settings"] == {**default.features.record["settings"], "tone_map": "mobius"}
     expected = tone_mapped_by_ffmpeg(path, "mobius").reshape(-1, 3).mean(axis=0)
@@ -247,7 +247,7 @@ def test_opaque_alpha_does_not_warn(tmp_path: Path, name: str) -> None:
 
 def test_webm_alpha_at_a_low_rate(tmp_path: Path) -> None:
     path = encode(tmp_path / "a.webm", np.stack([RGBA] * 75), "rgba", f"{TRANSPARENT['vp9.webm']} -g 10")
-    values = load("colour", background="navy", extraction_fps=1).extract(path, start_seconds=1).values["colour"]
+    values = load("colour", background="navy", fps=1).extract(path, start_seconds=1).values["colour"]
     np.testing.assert_allclose(values[:, :3], [over_navy(SCENE).mean(axis=(0, 1))] * 2, atol=2)
 
 
@@ -294,7 +294,7 @@ def test_container_crop(tmp_path: Path, name: str) -> None:
     assert "to 48×32" in warnings_of(path) and not warnings_of(path, container_crop=True)
     assert np.array_equal(read(path), whole)
     assert np.array_equal(read(path, container_crop=True), whole[:, 2:34, 4:52])
-    values = load("colour", container_crop=True, extraction_fps=1).extract(path).values["colour"]
+    values = load("colour", container_crop=True, fps=1).extract(path).values["colour"]
     np.testing.assert_allclose(values, [[*whole[0, 2:34, 4:52].mean(axis=(0, 1)), 32, 48]] * 3, atol=0.01)
 
 

@@ -81,10 +81,10 @@ WRITE: dict[str, Callable[[Path, Collection[int]], Path]] = {
 
 
 def extracted_frame_numbers(video: Path, fps: float | None = None) -> list[int]:
-    (outcome,) = extract(video, "colour", device="cpu", extraction_fps=fps)
+    (outcome,) = extract(video, "colour", device="cpu", fps=fps)
     assert outcome.features is not None, outcome.reason
     assert outcome.warnings == ()
-    (planned,) = plan(video, "colour", extraction_fps=fps)
+    (planned,) = plan(video, "colour", fps=fps)
     assert planned.is_estimate or planned.frames["colour"] == len(outcome.features)
     return [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]]
 

@@ -207,7 +207,7 @@ def test_features_of_one_run_may_read_different_streams(tmp_path: Path, installe
     settings: dict[str, Any] = {"trouble": {"video_stream": "1"}, "device": "cpu"}
     (planned,) = plan(path, ["colour", "trouble"], trouble=settings["trouble"])
     assert planned.shapes == {"colour": {"colour": (20, 5)}, "trouble": {"trouble": (10, 3)}}
-    for more in ({}, {"extraction_fps": 5}):
+    for more in ({}, {"fps": 5}):
         done = {done.feature: done for done in extract(path, ["colour", "trouble"], **settings, **more)}
         colour, trouble = done["colour"].features, done["trouble"].features
         assert colour is not None and trouble is not None, done
@@ -228,7 +228,7 @@ def test_unknown_stream_fails_in_dry_run_and_extraction(tmp_path: Path, installe
 
 def test_outputs_of_another_stream_conflict(tmp_path: Path, installed_families: None) -> None:
     path = write(tmp_path / "a.mkv", Written(80, flags=DEFAULT), Written(200))
-    settings: dict[str, Any] = {"output_path": tmp_path / "out", "device": "cpu"}
+    settings: dict[str, Any] = {"output": tmp_path / "out", "device": "cpu"}
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     (other,) = extract(path, "colour", video_stream="1", **settings)
     assert other.status == "failed" and "video_stream was not set and is 1" in other.reason

@@ -76,7 +76,7 @@ def test_only_a_stack_needs_source_fps(tmp_path: Path, installed_families: None)
     (planned,) = plan(path, "colour", source_fps=10)
     assert planned.seconds == 0.5 and planned.shapes["colour"]["colour"] == (5, 5)
     for fps, status in ((10, "done"), (10, "skipped"), (5, "failed")):  # the rate is recorded
-        (outcome,) = extract(path, "colour", source_fps=fps, output_path=tmp_path / "out", on_extraction="save_numpy")
+        (outcome,) = extract(path, "colour", source_fps=fps, output=tmp_path / "out", format="save_numpy")
         assert outcome.status == status, outcome.reason
     assert len(read(write_stack(tmp_path / "one.tif", pages=1), fps=None)) == 1
 

@@ -76,8 +76,8 @@ def test_model_failure_affects_only_its_feature(
     timm, resnet = extract(
         video,
         ["timm", "resnet"],
-        timm={"model_name": "tf_efficientnet_lite0"},
-        resnet={"model_name": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
+        timm={"model": "tf_efficientnet_lite0"},
+        resnet={"model": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
     )
     assert (timm.feature, timm.status) == ("timm", "done")
     assert (resnet.feature, resnet.status) == ("resnet", "failed")
@@ -88,4 +88,4 @@ def test_unwritable_output_folder_is_explained(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(2))
     (tmp_path / "file").write_text("in the way")
     with pytest.raises(OutputError, match=r'output_path=.*file": is a file; give a folder'):
-        extract(video, "timm", model_name="tf_efficientnet_lite0", output_path=tmp_path / "file")
+        extract(video, "timm", model="tf_efficientnet_lite0", output=tmp_path / "file")

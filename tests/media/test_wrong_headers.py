@@ -177,8 +177,8 @@ def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Pat
     assert features.record["source"]["fps"] == pytest.approx(real, rel=0.06)
     (planned,) = plan(video, "colour")
     assert planned.is_estimate or planned.frames["colour"] == FRAME_COUNT - first
-    (planned,) = plan(video, "colour", extraction_fps=10)
-    num_embeddings = len(extracted(video, extraction_fps=10).features or ())
+    (planned,) = plan(video, "colour", fps=10)
+    num_embeddings = len(extracted(video, fps=10).features or ())
     assert planned.is_estimate or planned.frames["colour"] == num_embeddings
     (planned,) = plan(video, "colour", extraction_total=2)
     assert planned.frames["colour"] == 2
@@ -196,7 +196,7 @@ def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Pat
 )
 def test_wrong_header_is_reported(tmp_path: Path, name: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
     video = MISLEADING[name][0](tmp_path / name)
-    outcome = extracted(video, output_path=tmp_path / "out")
+    outcome = extracted(video, output=tmp_path / "out")
     assert outcome.status == "done"
     (text,) = outcome.warnings
     assert re.fullmatch(warning, text)
@@ -215,7 +215,7 @@ def test_correct_header_gives_no_warning(bikes: Path, caplog: pytest.LogCaptureF
 @pytest.mark.parametrize(("rate", "num_frames"), [(Fraction(1, 30), 4), (Fraction(1, 9), 6)])
 def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, num_frames: int) -> None:
     video = write_video(tmp_path / "slides.mp4", gray_frames(num_frames), fps=rate)
-    outcome = extracted(video, extraction_fps=1)
+    outcome = extracted(video, fps=1)
     assert outcome.features is not None and len(outcome.features) == num_frames / rate and outcome.warnings == ()
 
 
@@ -223,10 +223,10 @@ def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, num_frames: in
 @pytest.mark.parametrize("name", ["a.mkv", "a.mp4", "a.mov"])
 def test_a_slideshow_with_b_frames_is_not_truncated(tmp_path: Path, name: str) -> None:
     video = write_video(tmp_path / name, gray_frames(6), fps=Fraction(1, 10), b_frames=2)
-    outcome = extracted(video, extraction_fps=1)
+    outcome = extracted(video, fps=1)
     assert outcome.features is not None, outcome.reason
     assert frame_indices(outcome.features) == [k for k in range(6) for _ in range(10)] and outcome.warnings == ()
-    (planned,) = plan(video, "colour", extraction_fps=1)
+    (planned,) = plan(video, "colour", fps=1)
     assert planned.frames["colour"] == 60
 
 
@@ -253,7 +253,7 @@ def test_a_varying_rate_with_b_frames_gives_no_warning(tmp_path: Path, seed: int
     video = write_video(tmp_path / "a.mp4", gray_frames(FRAME_COUNT), pts=times.__getitem__, b_frames=3)
     every = extracted(video)
     assert every.features is not None and frame_indices(every.features) == list(range(FRAME_COUNT))
-    found = [*every.warnings, *extracted(video, extraction_fps=5).warnings]
+    found = [*every.warnings, *extracted(video, fps=5).warnings]
     assert not [text for text in found if text.startswith("the video header")]
 
 

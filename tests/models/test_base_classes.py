@@ -70,7 +70,7 @@ def registered(monkeypatch):
 
 
 def test_frame_model_gets_rgb_frames_and_its_settings():
-    extractor = load("mean_color", model_name="doubled", offset=1, show_pred=True, device="cpu")
+    extractor = load("mean_color", model="doubled", offset=1, show_pred=True, device="cpu")
     features = extractor.extract(FRAMES, source_fps=10)
     np.testing.assert_allclose(features.values["mean_color"], FRAMES[:, 0, 0] / 255 * 2 + 1, atol=1e-5)
     assert features.predictions["mean_color"][0].classes[0].label == "blue"
@@ -85,11 +85,11 @@ def test_mapping_of_weights_lists_the_models():
     assert list_models("mean_color") == ["plain", "doubled"] and MeanColor.Settings().model_name == "plain"
     assert list_models("peak") == ["peak"]
     with pytest.raises(SettingsError, match="did you mean doubled"):
-        load("mean_color", model_name="dobled")
+        load("mean_color", model="dobled")
 
 
 def test_clip_length_is_the_default_size_and_step(tmp_path):
-    options = {"source_fps": 10, "device": "cpu", "output_path": tmp_path}
+    options = {"source_fps": 10, "device": "cpu", "output": tmp_path}
     (outcome,) = extract(FRAMES, "clip_color", **options)
     np.testing.assert_allclose(outcome.features.values["clip_color"][:, 0] * 255, [15, 55], atol=1e-3)
     np.testing.assert_allclose(outcome.features.end_seconds, [0.4, 0.8])

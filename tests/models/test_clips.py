@@ -64,7 +64,7 @@ def test_each_embedding_depends_only_on_its_clip(
 @pytest.mark.slow
 def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
     video = write_video(tmp_path / "short.mp4", gray_frames(10))
-    (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output_path=tmp_path / "out")
+    (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output=tmp_path / "out")
     assert outcome.status == "failed" and outcome.files == ()
     assert outcome.reason == (
         f"{video}: too short for r21d: 10 frames, and one embedding needs at least 16 frames; "
@@ -72,7 +72,7 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
         'r21d={"extraction_total": 16}, in place of a frame rate, gives one clip'
     )
     assert not list((tmp_path / "out").rglob("*.npy"))
-    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), extraction_fps=10, stack_size=13)
+    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), fps=10, stack_size=13)
     assert "too short for s3d: 4 frames at 10 fps, and one embedding needs at least 13" in outcome.reason
     (outcome,) = extract(video, "i3d", streams="rgb", weights=synthetic_checkpoint("i3d", "i3d_rgb"), stack_size=11)
     assert "10 frames, and one embedding needs at least 11" in outcome.reason
@@ -80,7 +80,7 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
 
 def test_padded_frame_counts_are_saved_and_reloaded(tmp_path: Path, small_r21d: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(6))
-    settings: dict[str, Any] = {"weights": small_r21d, "stack_size": 4, "output_path": tmp_path / "out"}
+    settings: dict[str, Any] = {"weights": small_r21d, "stack_size": 4, "output": tmp_path / "out"}
     settings["step_size"] = 4
     (done,) = extract(video, "r21d", tail="pad", **settings)
     saved = tmp_path / "out" / "r21d" / R18 / "a_padded_frames.npy"
@@ -195,22 +195,22 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
             {"streams": "rgb", "weights": "a.pt", "weights.rgb": "b.pt"},
             "weights and weights.rgb are mutually exclusive",
         ),
-        ("r21d", {"model_name": "r2plus1d_18"}, "or did you mean r2plus1d_18_16_kinetics?"),
+        ("r21d", {"model": "r2plus1d_18"}, "or did you mean r2plus1d_18_16_kinetics?"),
         ("r21d", {"tail": "padd"}, "unknown tail 'padd': did you mean pad?"),
         ("r21d", {"tail": "cycle"}, "unknown tail 'cycle': available: drop, pad"),
         ("r21d", {"crop_size": 160}, "smaller than the crop of 160x160 pixels; give a larger size"),
         ("s3d", {"resize": "200"}, 'resize="200": smaller than the crop of 224x224 pixels'),
         ("s3d", {"crop_size": 208}, "s3d needs a crop_size of at least 209, got 208"),
         ("r21d", {"step_size": 0}, "step_size must be greater than 0, got 0"),
-        ("s3d", {"extraction_total": 64, "extraction_fps": 5}, "mutually exclusive"),
+        ("s3d", {"extraction_total": 64, "fps": 5}, "mutually exclusive"),
         (
             "torchvision_video",
-            {"model_name": "r3d"},
+            {"model": "r3d"},
             "unknown torchvision_video model_name 'r3d': did you mean r3d_18 or r3d_18.KINETICS400_V1?",
         ),
         (
             "torchvision_video",
-            {"model_name": "mvit_v2_s", "stack_size": 32},
+            {"model": "mvit_v2_s", "stack_size": 32},
             "mvit_v2_s cannot take stack_size=32: it was trained on 16 frames",
         ),
     ],
@@ -225,7 +225,7 @@ def test_invalid_settings_are_rejected(feature: str, settings: dict[str, Any], m
 @pytest.mark.parametrize(("fps", "count"), [("null", 1), ("25", 0)])
 def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: Standin, fps: str, count: int) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(15), fps=Fraction(50))
-    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, extraction_fps=fps)
+    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, fps=fps)
     if count:
         assert outcome.features is not None and len(outcome.features) == count
     else:
@@ -268,7 +268,7 @@ def test_mismatched_key_is_reported_by_its_published_name(
     torch.save(state, tmp_path / "changed.pt")
     video = write_video(tmp_path / "a.mp4", gray_frames(2))
     with pytest.raises(WeightsError) as error:
-        extract(video, feature, weights=tmp_path / "changed.pt", output_path=tmp_path / "out", **settings)
+        extract(video, feature, weights=tmp_path / "changed.pt", output=tmp_path / "out", **settings)
     assert f"{tmp_path / 'changed.pt'}: not the weights of this model; {message}" in str(error.value)
     assert not list((tmp_path / "out").rglob("*.npy"))
 
@@ -276,9 +276,7 @@ def test_mismatched_key_is_reported_by_its_published_name(
 @pytest.mark.slow
 def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synthetic_checkpoint: Standin) -> None:
     weights = synthetic_checkpoint("r21d", R18)
-    features = load("r21d", weights=weights, extraction_fps=1.25, stack_size=4, step_size=4, show_pred=True).extract(
-        bikes
-    )
+    features = load("r21d", weights=weights, fps=1.25, stack_size=4, step_size=4, show_pred=True).extract(bikes)
     assert features.predictions is not None and len(features.predictions["r21d"]) == len(features) == 3
     state = synthetic_weights.state_dict("r21d", R18)
     logits = features.values["r21d"] @ state["fc.weight"].numpy().T + state["fc.bias"].numpy()
@@ -311,7 +309,7 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_s
     frames = np.stack([random_frame(60 + k, 80)[:60] for k in range(stack_size)])
     extractor = load(
         "torchvision_video",
-        model_name=name,
+        model=name,
         weights=tmp_path / "w.pth",
         stack_size=stack_size,
         device="cpu",

@@ -457,7 +457,7 @@ def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint:
     )  # the size changes midway
     video = tmp_path / "both.ts"
     video.write_bytes(before.read_bytes() + after.read_bytes())
-    settings: dict[str, Any] = {"weights": synthetic_checkpoint("pwc", "pwc"), "output_path": tmp_path / "out"}
+    settings: dict[str, Any] = {"weights": synthetic_checkpoint("pwc", "pwc"), "output": tmp_path / "out"}
     (outcome,) = extract(video, "pwc", **settings)
     assert outcome.status == "failed" and not files(tmp_path / "out")
     assert f"{video}: the frame size changes at 0.16 s, and pwc_net_sintel needs one" in outcome.reason
@@ -541,7 +541,7 @@ def run(tmp_path: Path, synthetic_checkpoint: Standin, video: Path, light_pwc: N
         options = {
             "weights": synthetic_checkpoint("pwc", "pwc"),
             "device": "cpu",
-            "output_path": tmp_path / "out",
+            "output": tmp_path / "out",
             **settings,
         }
         (outcome,) = extract(video, "pwc", **options)
@@ -559,7 +559,7 @@ SAVED = {"a_pwc.npy", "a_pwc.json", "a_fps.npy", "a_timestamps_ms.npy", "a_end_t
 
 
 def test_flow_is_streamed_to_disk_and_memory_mapped(run: Callable[..., Outcome], tmp_path: Path) -> None:
-    in_memory = run(output_path=None)
+    in_memory = run(output=None)
     assert in_memory.features is not None and in_memory.features.values["pwc"].shape == (5, 2, 64, 96)
     done, again = run(), run()
     assert (done.status, again.status) == ("done", "skipped") and files(tmp_path / "out") == SAVED
@@ -575,13 +575,13 @@ def test_flow_is_streamed_to_disk_and_memory_mapped(run: Callable[..., Outcome],
 
 @pytest.mark.parametrize("on_extraction", ["save_numpy", "save_pickle"])
 def test_float16_halves_the_files(run: Callable[..., Outcome], on_extraction: str) -> None:
-    full = run(output_path=None).features
-    half = run(flow_dtype="float16", on_extraction=on_extraction)
+    full = run(output=None).features
+    half = run(flow_dtype="float16", format=on_extraction)
     assert full is not None and half.features is not None
     values = half.features.values["pwc"]
     assert values.dtype == np.float16 and np.array_equal(values, full.values["pwc"].astype(np.float16))
     assert half.files[0].stat().st_size < full.values["pwc"].nbytes / 2 + 300
-    assert "flow_dtype was float16 and is float32" in run(on_extraction=on_extraction).reason
+    assert "flow_dtype was float16 and is float32" in run(format=on_extraction).reason
 
 
 def test_truncated_video_leaves_no_files(
@@ -649,7 +649,7 @@ def test_reading_deleted_or_replaced_flow_raises(
     run: Callable[..., Outcome], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    features = run(output_path="out").features
+    features = run(output="out").features
     assert features is not None
     monkeypatch.chdir("/")
     assert features.values["pwc"].shape == (5, 2, 64, 96) and str(tmp_path) in repr(features.values)
@@ -683,8 +683,8 @@ def test_failed_flow_frees_disk_space_for_other_features(
         return write(sink, *args)
 
     monkeypatch.setattr(FileSink, "write", written)
-    weights = {"pwc": {"weights": synthetic_checkpoint("pwc", "pwc")}, "timm": {"model_name": "tf_efficientnet_lite0"}}
-    failed, done = extract(video, ["pwc", "timm"], output_path=tmp_path / "out", device="cpu", **weights)
+    weights = {"pwc": {"weights": synthetic_checkpoint("pwc", "pwc")}, "timm": {"model": "tf_efficientnet_lite0"}}
+    failed, done = extract(video, ["pwc", "timm"], output=tmp_path / "out", device="cpu", **weights)
     assert (failed.status, done.status) == ("failed", "done") and "No space left" in failed.reason
     assert len(left[0]) == 1 and left[1] == set() and "a_timm.npy" in files(tmp_path / "out")
 
@@ -743,7 +743,7 @@ def test_missing_preview_is_generated_and_stale_one_removed(run: Callable[..., O
 
 
 def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpoint: Standin) -> None:
-    for settings in ({"output_path": None}, {"on_extraction": "print"}):
+    for settings in ({"output": None}, {"format": "print"}):
         with pytest.raises(
             SettingsError, match="preview writes a video next to the features, so it needs an output_path"
         ):
@@ -793,7 +793,7 @@ def test_help_shows_each_setting_once() -> None:
         ("raft", {"flow_dtype": "float64"}, "unknown flow_dtype 'float64': did you mean float"),
         ("pwc", {"side_size": 0}, "side_size must be greater than 0, got 0"),
         ("pwc", {"finetuned_on": "kitti"}, "unknown setting of pwc 'finetuned_on'"),
-        ("raft", {"extraction_fps": 5, "extraction_total": 5}, "mutually exclusive"),
+        ("raft", {"fps": 5, "extraction_total": 5}, "mutually exclusive"),
     ],
 )
 def test_invalid_settings_are_rejected(feature: str, settings: dict[str, Any], message: str) -> None:

@@ -99,7 +99,7 @@ def test_timestamps_follow_convolution_strides(tmp_path: Path) -> None:
     """45 s in steps of 10 ms: this model has half the usual stride."""
     config = transformers.Wav2Vec2Config(**WAVEFORM, conv_stride=[5, 2, 2, 2, 2, 2, 1])
     folder = save_random(tmp_path / "fast", transformers.Wav2Vec2Model(config), transformers.Wav2Vec2FeatureExtractor())
-    extractor = load("hf_audio", model_name=str(folder), device="cpu")
+    extractor = load("hf_audio", model=str(folder), device="cpu")
     features = extractor.extract(write_audio(tmp_path / "a.wav", tones(45, 16_000), rate=16_000))
     assert np.allclose(features.start_seconds, np.arange(len(features)) / 100)
     assert 44.97 <= features.end_seconds[-1] <= 45
@@ -108,7 +108,7 @@ def test_timestamps_follow_convolution_strides(tmp_path: Path) -> None:
         tmp_path / "adapter", transformers.Wav2Vec2Model(adapter), transformers.Wav2Vec2FeatureExtractor()
     )
     with pytest.raises(SettingsError, match="this model has an adapter"):
-        load("hf_audio", model_name=str(folder), device="cpu")
+        load("hf_audio", model=str(folder), device="cpu")
 
 
 def test_training_only_mask_may_be_missing(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
@@ -116,14 +116,14 @@ def test_training_only_mask_may_be_missing(checkpoint: Callable[[str], Path], tm
     state = load_file(folder / "model.safetensors")
     assert state.pop("wav2vec2.masked_spec_embed") is not None
     save_file(state, folder / "model.safetensors")
-    load("hf_audio", model_name=str(folder), device="cpu")
+    load("hf_audio", model=str(folder), device="cpu")
 
 
 def test_missing_processor_config_is_named(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     folder = shutil.copytree(checkpoint("wavlm"), tmp_path / "copy")
     (folder / "preprocessor_config.json").unlink()
     with pytest.raises(WeightsError, match=r"copy: has none of .*preprocessor_config\.json, which define the"):
-        load("hf_audio", model_name=str(folder), device="cpu")
+        load("hf_audio", model=str(folder), device="cpu")
 
 
 @pytest.fixture(scope="session")
@@ -179,7 +179,7 @@ def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tm
     folder, rate = checkpoint(name), 48_000 if name == "clap" else 16_000
     # Waveform models get a full window. Shorter audio is in test_warm_runs.py.
     audio = tones(20.005 if name in WAVEFORMS else 3.3, rate)
-    extractor = load("hf_audio", model_name=str(folder), device="cpu")
+    extractor = load("hf_audio", model=str(folder), device="cpu")
     features = extractor.extract(write_audio(tmp_path / "a.wav", audio, rate=rate))
     actual = features.values["hf_audio"]
     expected = library_features(folder, name, audio[:, 0] / np.float32(32768))
@@ -203,7 +203,7 @@ def test_waveform_windows_join_seamlessly(seconds: float, tmp_path: Path, runtim
     extractor = transformers.Wav2Vec2FeatureExtractor(do_normalize=False)
     folder = save_random(tmp_path / "hubert", model, extractor, zero="attention.out_proj")
     audio = tones(seconds)
-    features = load("hf_audio", model_name=str(folder), device="cpu").extract(write_audio(tmp_path / "a.wav", audio))
+    features = load("hf_audio", model=str(folder), device="cpu").extract(write_audio(tmp_path / "a.wav", audio))
     actual, expected = features.values["hf_audio"], library_features(folder, "hubert", audio[:, 0] / np.float32(32768))
     assert actual.shape == expected.shape
     assert np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
@@ -215,8 +215,8 @@ def test_audio_text_similarities_match_library(checkpoint: Callable[[str], Path]
     folder, texts, audio = checkpoint("clap"), ["rain", "a dog"], tones(10, 48_000)
     save_tokenizer(folder)
     path = write_audio(tmp_path / "a.wav", audio, rate=48_000)
-    embeddings = load("hf_audio", model_name=str(folder), device="cpu").extract(path).values["hf_audio"]
-    actual = embeddings @ embed_text("hf_audio", texts, model_name=str(folder)).T
+    embeddings = load("hf_audio", model=str(folder), device="cpu").extract(path).values["hf_audio"]
+    actual = embeddings @ embed_text("hf_audio", texts, model=str(folder)).T
     model = transformers.ClapModel.from_pretrained(folder).eval()
     words = transformers.AutoTokenizer.from_pretrained(folder)(texts, padding=True, return_tensors="pt")
     features = transformers.AutoFeatureExtractor.from_pretrained(folder)(
@@ -228,20 +228,20 @@ def test_audio_text_similarities_match_library(checkpoint: Callable[[str], Path]
         ).logits_per_audio
         expected = (logits / model.logit_scale_a.exp()).numpy()
     assert np.abs(actual - expected).max() < 1e-5 and np.ptp(expected) > 1e-3
-    assert embed_text("hf_audio", "a dog jumps " * 50, model_name=str(folder)).shape == (1, 16), "long texts are cut"
+    assert embed_text("hf_audio", "a dog jumps " * 50, model=str(folder)).shape == (1, 16), "long texts are cut"
 
 
 def test_text_embedding_needs_a_tokenizer(tmp_path: Path) -> None:
     folder = save_random(tmp_path / "clap", transformers.ClapModel(clap()), transformers.ClapFeatureExtractor())
     with pytest.raises(WeightsError, match=r"expected a tokenizer in tokenizer\.json or"):
-        embed_text("hf_audio", "rain", model_name=str(folder))
+        embed_text("hf_audio", "rain", model=str(folder))
 
 
 def test_several_files_in_a_new_process(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     # The checkpoint's metadata is cached, so the preprocessing threads are the first to need transformers.
     paths = [write_audio(tmp_path / f"{k}.wav", tones(k, 16_000)) for k in (2, 3, 4, 5)]
     words = ["extract", "hf_audio", *paths, "--model-name", checkpoint("wavlm"), "--on-extraction", "print"]
-    load("hf_audio", model_name=str(checkpoint("wavlm")), device="cpu")
+    load("hf_audio", model=str(checkpoint("wavlm")), device="cpu")
     done = subprocess.run(command(*words), capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
 
@@ -270,10 +270,10 @@ def test_several_features_share_one_decoding_pass(
     )
     path = write_audio(tmp_path / "a.mp4", tones(2, 48_000), rate=48_000, codec="aac", pictures=gray_frames(40))
     settings: dict[str, Any] = {
-        "hf_video": {"model_name": str(video), "pool": "step", "extraction_fps": 25},
-        "timm": {"model_name": "tf_efficientnet_lite0", "extraction_fps": 12.5},
+        "hf_video": {"model": str(video), "pool": "step", "fps": 25},
+        "timm": {"model": "tf_efficientnet_lite0", "fps": 12.5},
         "r21d": {"weights": small_r21d},
-        "hf_audio": {"model_name": str(checkpoint("wavlm"))},
+        "hf_audio": {"model": str(checkpoint("wavlm"))},
         "vggish": {"weights": small_r21d, "hop_seconds": 0.64},
     }
     results = {outcome.feature: outcome.features for outcome in extract(path, list(settings), device="cpu", **settings)}
@@ -288,7 +288,7 @@ def test_several_features_share_one_decoding_pass(
 
 def test_short_waveform_is_not_padded(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     folder, audio = checkpoint("hubert"), tones(3.3)
-    features = load("hf_audio", model_name=str(folder), device="cpu").extract(write_audio(tmp_path / "a.wav", audio))
+    features = load("hf_audio", model=str(folder), device="cpu").extract(write_audio(tmp_path / "a.wav", audio))
     expected = library_features(folder, "hubert", audio[:, 0] / np.float32(32768))
     assert features.values["hf_audio"].shape == expected.shape == (164, 24)
     assert np.abs(features.values["hf_audio"] - expected).max() <= 1e-5 * np.abs(expected).max()
@@ -302,7 +302,7 @@ def test_remainder_shorter_than_a_spectrogram_frame_is_dropped(
     audio = tones(seconds, rate)
     audio = np.concatenate([audio, audio[:100]])
     path = write_audio(tmp_path / "a.wav", audio, rate=rate)
-    features = load("hf_audio", model_name=str(checkpoint(name)), device="cpu").extract(path)
+    features = load("hf_audio", model=str(checkpoint(name)), device="cpu").extract(path)
     assert len(features) == (1500 if name == "whisper" else 1)
 
 
@@ -312,18 +312,18 @@ def test_hop_seconds_sets_the_window_stride(
     checkpoint: Callable[[str], Path], tmp_path: Path, name: str, tail: str, count: int
 ) -> None:
     audio = write_audio(tmp_path / "a.wav", tones(16, 48_000), rate=48_000)
-    features = load("hf_audio", model_name=str(checkpoint(name)), hop_seconds=4, tail=tail).extract(audio)
+    features = load("hf_audio", model=str(checkpoint(name)), hop_seconds=4, tail=tail).extract(audio)
     assert features.start_seconds.tolist() == [0, 4, 8, 12][:count]
 
 
 def test_hop_seconds_is_rejected_for_per_step_models(checkpoint: Callable[[str], Path]) -> None:
     with pytest.raises(SettingsError, match='hop_seconds and tail="all" are for CLAP and AST'):
-        load("hf_audio", model_name=str(checkpoint("wavlm")), hop_seconds=1)
+        load("hf_audio", model=str(checkpoint("wavlm")), hop_seconds=1)
 
 
 def test_pooling_keeps_unit_length_of_clap(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     path = write_audio(tmp_path / "a.wav", tones(20, 48_000), rate=48_000)
-    check_pooled_norm("hf_audio", path, 20, tmp_path, model_name=str(checkpoint("clap")))
+    check_pooled_norm("hf_audio", path, 20, tmp_path, model=str(checkpoint("clap")))
 
 
 @pytest.mark.parametrize(
@@ -340,7 +340,7 @@ def test_w2v_bert_matches_library(runtime: str, seconds: float, layer: int | Non
     with torch.inference_mode():
         states = model(**inputs, output_hidden_states=True).hidden_states[layer or -1]
     expected = states[inputs["attention_mask"].bool()].numpy()
-    extractor = load("hf_audio", model_name=str(folder), layer=layer, device="cpu")
+    extractor = load("hf_audio", model=str(folder), layer=layer, device="cpu")
     features = extractor.extract(write_audio(tmp_path / "a.wav", audio, rate=16_000))
     np.testing.assert_allclose(features.embeddings, expected, atol=1e-4 * np.abs(expected).max())
     assert np.allclose(features.start_seconds, np.arange(len(expected)) / 50)

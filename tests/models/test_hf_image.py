@@ -108,12 +108,10 @@ def test_features_match_library(
     else:
         grid = last[:, prefix:].reshape(3, 4, 4, -1)
         expected = {"mean": last[:, prefix:].mean(1), "tokens": grid, "cls": last[:, 0], None: last[:, 0]}
-        hidden = load("hf_image", model_name=str(folder), pool="cls", layer=1, device="cpu").extract(
-            frames, source_fps=25
-        )
+        hidden = load("hf_image", model=str(folder), pool="cls", layer=1, device="cpu").extract(frames, source_fps=25)
         assert largest_error(hidden.values["hf_image"], first[:, 0]) <= 1e-5
     for pool, values in expected.items():
-        extractor = load("hf_image", model_name=str(folder), pool=pool, device="cpu")
+        extractor = load("hf_image", model=str(folder), pool=pool, device="cpu")
         assert largest_error(extractor.extract(frames, source_fps=25).values["hf_image"], values) <= 1e-5
         assert extractor.streams[0].run.runtime.name.startswith(runtime)
 
@@ -134,10 +132,10 @@ def test_image_text_similarities_match_library(
     with torch.inference_mode():
         logits = model(words["input_ids"], pixels(folder, frames)).logits_per_image
         expected = (logits - model.logit_bias) / model.logit_scale.exp()
-    features = load("hf_image", model_name=str(folder), normalize=True, device="cpu").extract(frames, source_fps=25)
-    actual = features.values["hf_image"] @ embed_text("hf_image", texts, model_name=str(folder), normalize=True).T
+    features = load("hf_image", model=str(folder), normalize=True, device="cpu").extract(frames, source_fps=25)
+    actual = features.values["hf_image"] @ embed_text("hf_image", texts, model=str(folder), normalize=True).T
     assert np.abs(actual - expected.numpy()).max() < 1e-5 and np.ptp(expected) > 1e-3
-    settings = {"model_name": str(folder), "source_fps": 25, "device": "cpu"}
+    settings = {"model": str(folder), "source_fps": 25, "device": "cpu"}
     for pool in (None, "tokens"):  # the probabilities do not depend on what is saved
         (outcome,) = extract(frames, "hf_image", show_pred=True, pred_texts=texts, pool=pool, **settings)
         assert outcome.features is not None and outcome.features.predictions is not None, outcome.reason
@@ -154,7 +152,7 @@ def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: np
     with torch.inference_mode():
         model = transformers.ViTForImageClassification.from_pretrained(folder).eval()
         logits = model(pixels(folder, frames)).logits
-    (outcome,) = extract(frames, "hf_image", model_name=str(folder), source_fps=25, show_pred=True, device="cpu")
+    (outcome,) = extract(frames, "hf_image", model=str(folder), source_fps=25, show_pred=True, device="cpu")
     assert outcome.features is not None and outcome.features.predictions is not None, outcome.reason
     best = outcome.features.predictions["hf_image"][1].classes[0]
     assert best.label == f"LABEL_{logits[1].argmax()}" and best.logit == pytest.approx(logits[1].max().item(), abs=1e-4)
@@ -174,7 +172,7 @@ def test_settings_unsupported_by_checkpoint_are_rejected(
     name: str, settings: dict[str, Any], message: str, checkpoint: Callable[[str], Path]
 ) -> None:
     with pytest.raises(SettingsError, match=message):
-        load("hf_image", model_name=str(checkpoint(name)), device="cpu", **settings)
+        load("hf_image", model=str(checkpoint(name)), device="cpu", **settings)
 
 
 @pytest.mark.slow
@@ -182,7 +180,7 @@ def test_masked_autoencoder_is_rejected(tmp_path: Path) -> None:
     model = transformers.ViTMAEModel(transformers.ViTMAEConfig(decoder_hidden_size=8, **VISION))
     folder = save_random(tmp_path, model, transformers.ViTImageProcessor(size=SIZE))
     with pytest.raises(SettingsError, match=r"use timm, as vit_base_patch16_224\.mae"):
-        load("hf_image", model_name=str(folder), device="cpu")
+        load("hf_image", model=str(folder), device="cpu")
 
 
 @pytest.mark.slow
@@ -192,7 +190,7 @@ def test_detector_is_rejected_by_class_name(tmp_path: Path) -> None:
     )
     folder = save_random(tmp_path, model, transformers.YolosImageProcessor(size=SIZE))
     with pytest.raises(SettingsError, match=r"is a YolosForObjectDetection, not an image encoder; .*dinov2-base;"):
-        load("hf_image", model_name=str(folder), device="cpu")
+        load("hf_image", model=str(folder), device="cpu")
 
 
 @pytest.mark.parametrize(
@@ -216,7 +214,7 @@ def test_timm_patch_tokens(name: str, before: int | None, tmp_path: Path) -> Non
     if before:
         expected["cls"] = token
     for pool, values in expected.items():
-        extractor = load("timm", model_name=name, weights=tmp_path / "own.safetensors", pool=pool, device="cpu")
+        extractor = load("timm", model=name, weights=tmp_path / "own.safetensors", pool=pool, device="cpu")
         assert largest_error(extractor.extract(image[None], source_fps=25).values["timm"], values) <= 1e-5
 
 
@@ -227,7 +225,7 @@ def test_clip_patch_tokens(tmp_path: Path) -> None:
     text: Any = {"context_length": 77, "vocab_size": 500, "width": 64, "heads": 1, "layers": 1}
     clip = open_clip.CLIP(32, vision, text, quick_gelu=True).eval()
     torch.save(clip.state_dict(), tmp_path / "clip.pt")
-    settings: dict[str, Any] = {"model_name": "custom", "weights": tmp_path / "clip.pt", "device": "cpu"}
+    settings: dict[str, Any] = {"model": "custom", "weights": tmp_path / "clip.pt", "device": "cpu"}
     image = np.random.default_rng(1).integers(0, 256, (1, 64, 64, 3), np.uint8)
     (stream,) = load("clip", **settings).streams
     images = torch.from_numpy(stream.preprocess(image[0]))[None]
@@ -254,7 +252,7 @@ def test_larger_input_matches_library(checkpoint: Callable[[str], Path], setting
     with torch.inference_mode():
         inputs = processor(list(images), return_tensors="pt")
         expected = transformers.AutoModel.from_pretrained(folder)(**inputs).last_hidden_state[:, 5:].mean(1).numpy()
-    extractor = load("hf_image", model_name=str(folder), pool="mean", device="cpu", runtime="torch", **settings)
+    extractor = load("hf_image", model=str(folder), pool="mean", device="cpu", runtime="torch", **settings)
     actual = extractor.extract(images, source_fps=1).embeddings
     assert np.abs(actual - expected).max() < 1e-4 * np.abs(expected).max()
 
@@ -278,7 +276,7 @@ def test_default_output_of_tested_architectures(
     with torch.inference_mode():
         output = (model.get_image_features if name == "CLIP" else model)(pixels(folder, frames))
     expected = output.last_hidden_state.mean((2, 3)) if name == "ConvNext" else output.pooler_output
-    features = load("hf_image", model_name=str(folder), runtime="torch").extract(frames, source_fps=25)
+    features = load("hf_image", model=str(folder), runtime="torch").extract(frames, source_fps=25)
     assert largest_error(features.embeddings, expected) <= 1e-5
     assert "not been tested" not in caplog.text
 
@@ -290,7 +288,7 @@ def test_untested_architecture_names_its_output(
     config = transformers.Blip2Config(vision_config=VISION, qformer_config={**TEXT, "use_qformer_text_input": True})
     model = transformers.Blip2ForImageTextRetrieval(config).eval()
     folder = save_random(tmp_path, model, transformers.BlipImageProcessor(size=SIZE))
-    features = load("hf_image", model_name=str(folder), runtime="torch").extract(frames, source_fps=25)
+    features = load("hf_image", model=str(folder), runtime="torch").extract(frames, source_fps=25)
     assert "returns the class token of its vision encoder, not a joint" in caplog.text
     with torch.inference_mode():
         expected = model.vision_model(pixels(folder, frames)).last_hidden_state[:, 0]
@@ -304,7 +302,7 @@ def test_unsupported_architecture_points_to_own_models(feature: str, tmp_path: P
     transformers.Qwen2VLImageProcessor().save_pretrained(tmp_path)
     save_file({}, tmp_path / "model.safetensors")
     with pytest.raises(SettingsError, match="Add a model"):
-        load(feature, model_name=str(tmp_path))
+        load(feature, model=str(tmp_path))
 
 
 @pytest.mark.slow
@@ -317,7 +315,7 @@ def test_training_checkpoint(
     saved = {f"teacher.net.{key}": tensor for key, tensor in state.items()}
     saved |= {f"student.net.{key}": -tensor for key, tensor in state.items()}
     torch.save({"state_dict": saved}, path)
-    plain: dict[str, Any] = {"model_name": str(folder), "runtime": "torch"}
+    plain: dict[str, Any] = {"model": str(folder), "runtime": "torch"}
     tuned: dict[str, Any] = {**plain, "weights": path, "weights_key": "teacher"}
     with pytest.raises(WeightsError, match="student, teacher"):
         load("hf_image", weights=path, **plain)

@@ -164,7 +164,7 @@ def test_features_match_library(
     if runtime == "openvino":  # a conversion for each pool would take seconds
         expected = {"step": expected["step"]}
     for pool, values in expected.items():
-        extractor = load("hf_video", model_name=str(folder), pool=pool, extraction_fps=25, device="cpu")
+        extractor = load("hf_video", model=str(folder), pool=pool, fps=25, device="cpu")
         features = extractor.extract(frames, source_fps=25)
         actual = features.values["hf_video"]
         assert extractor.streams[0].run.runtime.name.startswith(runtime)
@@ -193,7 +193,7 @@ def test_preprocessing_matches_processor(name: str) -> None:
 
 
 def test_mean_and_std_come_from_the_checkpoint(checkpoint: Callable[[str], Path]) -> None:
-    (stream,) = load("hf_video", model_name=str(checkpoint("videomae")), device="cpu").streams
+    (stream,) = load("hf_video", model=str(checkpoint("videomae")), device="cpu").streams
     black = stream.preprocess(np.zeros((36, 36, 3), np.uint8))
     assert np.allclose(black[:, 0, 0], -np.array(IMAGENET["image_mean"]) / IMAGENET["image_std"], atol=1e-6)
 
@@ -201,7 +201,7 @@ def test_mean_and_std_come_from_the_checkpoint(checkpoint: Callable[[str], Path]
 def test_steps_of_overlapping_windows_are_joined(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]
 ) -> None:
-    settings = {"model_name": str(checkpoint("videomae")), "pool": "step", "extraction_fps": 25, "device": "cpu"}
+    settings = {"model": str(checkpoint("videomae")), "pool": "step", "fps": 25, "device": "cpu"}
     apart = load("hf_video", **settings, step_size=8)
     windows = [apart.extract(frames[start : start + 8], source_fps=25).values["hf_video"] for start in (0, 4, 8, 12)]
     joined = load("hf_video", **settings, step_size=4).extract(frames, source_fps=25)
@@ -214,7 +214,7 @@ def test_steps_of_overlapping_windows_are_joined(
 def test_padded_tail_keeps_only_steps_with_real_frames(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]
 ) -> None:
-    settings = {"model_name": str(checkpoint("videomae")), "pool": "step", "extraction_fps": 25, "device": "cpu"}
+    settings = {"model": str(checkpoint("videomae")), "pool": "step", "fps": 25, "device": "cpu"}
     features = load("hf_video", **settings, tail="pad").extract(frames[:11], source_fps=25)
     assert features.start_seconds.tolist() == [k * 2 / 25 for k in range(6)]
     assert features.end_seconds[-1] == 11 / 25
@@ -227,8 +227,8 @@ def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: np
         (outcome,) = extract(
             frames[:8],
             "hf_video",
-            model_name=str(folder),
-            extraction_fps=25,
+            model=str(folder),
+            fps=25,
             source_fps=25,
             show_pred=True,
             device="cpu",
@@ -262,7 +262,7 @@ def test_mismatched_tensor_is_rejected(
     change(state)
     save_file(state, tmp_path / "own.safetensors")
     with pytest.raises(WeightsError, match=message):
-        load("hf_video", model_name=str(folder), weights=tmp_path / "own.safetensors", extraction_fps=25, device="cpu")
+        load("hf_video", model=str(folder), weights=tmp_path / "own.safetensors", fps=25, device="cpu")
 
 
 @pytest.mark.parametrize(
@@ -280,7 +280,7 @@ def test_settings_unsupported_by_checkpoint_are_rejected(
     name: str, settings: dict[str, Any], message: str, checkpoint: Callable[[str], Path]
 ) -> None:
     with pytest.raises(SettingsError, match=message):
-        load("hf_video", model_name=str(checkpoint(name)), device="cpu", **settings)
+        load("hf_video", model=str(checkpoint(name)), device="cpu", **settings)
 
 
 def test_unknown_architecture_needs_extraction_fps(
@@ -289,14 +289,14 @@ def test_unknown_architecture_needs_extraction_fps(
     monkeypatch.setattr(hf_video, "ENCODER_TRAITS", {})
     folder = str(checkpoint("videomae"))
     with pytest.raises(SettingsError, match=r"the frame rate for .* is not known; give extraction_fps"):
-        load("hf_video", model_name=folder, device="cpu")
-    extractor = load("hf_video", model_name=folder, extraction_fps=25, device="cpu")
+        load("hf_video", model=folder, device="cpu")
+    extractor = load("hf_video", model=folder, fps=25, device="cpu")
     assert len(extractor.extract(frames, source_fps=25)) == 2
 
 
 def test_default_frame_rate_follows_the_authors(checkpoint: Callable[[str], Path]) -> None:
     frames = np.zeros((200, 36, 36, 3), np.uint8)
-    features = load("hf_video", model_name=str(checkpoint("vjepa2")), device="cpu").extract(frames, source_fps=30)
+    features = load("hf_video", model=str(checkpoint("vjepa2")), device="cpu").extract(frames, source_fps=30)
     assert features.fps == 15 and len(features) == 12  # 100 frames in windows of 8
 
 
@@ -306,7 +306,7 @@ def test_timesformer_clip_duration_follows_the_authors(tmp_path: Path) -> None:
         config = transformers.TimesformerConfig(**SMALL, image_size=32, patch_size=16, num_frames=count)
         model = transformers.TimesformerForVideoClassification(config)
         folder = save_random(tmp_path / str(count), model, transformers.VideoMAEImageProcessor(**CROP))
-        (stream,) = (extractor := load("hf_video", model_name=str(folder), device="cpu")).streams
+        (stream,) = (extractor := load("hf_video", model=str(folder), device="cpu")).streams
         assert stream.window.size == count
         assert (count - 1) / extractor.settings.extraction_fps == pytest.approx(255 / 30)
 
@@ -323,7 +323,7 @@ def test_per_frame_layer_is_rejected(tmp_path: Path) -> None:
     processor = transformers.LlavaOnevisionVideoProcessor(size={"height": 72, "width": 72}, do_normalize=False)
     folder = str(save_random(tmp_path / "prism", transformers.VideoPrismVisionModel(config), processor))
     with pytest.raises(SettingsError, match="layer=1: layer 1 processes single frames, not clips"):
-        load("hf_video", model_name=folder, layer=1, device="cpu")
+        load("hf_video", model=folder, layer=1, device="cpu")
 
 
 def test_unused_pooler_tensors_may_be_missing(
@@ -331,10 +331,10 @@ def test_unused_pooler_tensors_may_be_missing(
 ) -> None:
     model = transformers.ViTModel(transformers.ViTConfig(**SMALL, image_size=32, patch_size=16))
     folder = save_random(tmp_path / "vit", model, transformers.ViTImageProcessor(size={"height": 32, "width": 32}))
-    expected = load("hf_image", model_name=str(folder), device="cpu").extract(frames, source_fps=25)
+    expected = load("hf_image", model=str(folder), device="cpu").extract(frames, source_fps=25)
     state = load_file(folder / "model.safetensors")
     save_file({name: value for name, value in state.items() if "pooler" not in name}, folder / "model.safetensors")
-    actual = load("hf_image", model_name=str(folder), device="cpu").extract(frames, source_fps=25)
+    actual = load("hf_image", model=str(folder), device="cpu").extract(frames, source_fps=25)
     assert np.array_equal(actual.values["hf_image"], expected.values["hf_image"])
 
 
@@ -342,8 +342,8 @@ def test_saved_config_keeps_the_checkpoint_folder(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8], tmp_path: Path
 ) -> None:
     folder = checkpoint("videomae")
-    settings = {"extraction_fps": 25, "source_fps": 25, "output_path": tmp_path, "device": "cpu"}
-    (outcome,) = extract(frames, "hf_video", model_name=str(folder), **settings)
+    settings = {"fps": 25, "source_fps": 25, "output": tmp_path, "device": "cpu"}
+    (outcome,) = extract(frames, "hf_video", model=str(folder), **settings)
     assert outcome.status == "done", outcome.reason
     (file,) = (tmp_path / "configs").iterdir()
     assert yaml.safe_load(file.read_text())["hf_video"]["model_name"] == str(folder)
@@ -356,7 +356,7 @@ def test_missing_transformers_names_the_extra(monkeypatch: pytest.MonkeyPatch) -
         with pytest.raises(
             SettingsError, match=rf'{feature} needs an extra: pip install "video_features\[transformers\]"'
         ):
-            load(feature, model_name="org/net", device="cpu")
+            load(feature, model="org/net", device="cpu")
 
 
 @pytest.fixture
@@ -372,16 +372,16 @@ def shards(checkpoint: Callable[[str], Path], tmp_path: Path) -> Path:
 def test_sharded_checkpoint_matches_single_file(
     checkpoint: Callable[[str], Path], shards: Path, frames: npt.NDArray[np.uint8], tmp_path: Path
 ) -> None:
-    unsharded = load("hf_video", model_name=str(checkpoint("videomae")), extraction_fps=25, device="cpu")
+    unsharded = load("hf_video", model=str(checkpoint("videomae")), fps=25, device="cpu")
     expected = unsharded.extract(frames, source_fps=25).values["hf_video"]
-    folders = {"model_name": str(shards)}
-    index = {"model_name": str(checkpoint("videomae")), "weights": shards / "model.safetensors.index.json"}
+    folders = {"model": str(shards)}
+    index = {"model": str(checkpoint("videomae")), "weights": shards / "model.safetensors.index.json"}
     video = write_video(tmp_path / "a.mp4", frames[:, :, :46])
     for settings in (folders, index):
-        options: dict[str, Any] = {**settings, "extraction_fps": 25, "device": "cpu"}
+        options: dict[str, Any] = {**settings, "fps": 25, "device": "cpu"}
         actual = load("hf_video", **options).extract(frames, source_fps=25).values["hf_video"]
         assert np.array_equal(actual, expected)
-    options = {**folders, "extraction_fps": 25, "device": "cpu", "output_path": tmp_path / "out"}
+    options = {**folders, "fps": 25, "device": "cpu", "output": tmp_path / "out"}
     assert [outcome.status for _ in range(2) for outcome in extract(video, "hf_video", **options)] == [
         "done",
         "skipped",
@@ -419,12 +419,12 @@ def test_hub_checkpoint_is_downloaded_once(
             "huggingface_hub.constants.HUGGINGFACE_CO_URL_TEMPLATE",
             address + "/{repo_id}/resolve/{revision}/{filename}",
         )
-        extractor = load("hf_video", model_name="org/net", extraction_fps=25, device="cpu")
+        extractor = load("hf_video", model="org/net", fps=25, device="cpu")
         asked = len(log)
-        load("hf_video", model_name="org/net", extraction_fps=25, device="cpu")
+        load("hf_video", model="org/net", fps=25, device="cpu")
         assert len(log) == asked, "files that are cached, or known to be missing, are not requested again"
     actual = extractor.extract(frames, source_fps=25).values["hf_video"]
-    unsharded = load("hf_video", model_name=str(checkpoint("videomae")), extraction_fps=25, device="cpu")
+    unsharded = load("hf_video", model=str(checkpoint("videomae")), fps=25, device="cpu")
     assert len(actual) == 2 and np.array_equal(actual, unsharded.extract(frames, source_fps=25).values["hf_video"])
 
 
@@ -435,10 +435,8 @@ def test_video_text_similarities_match_library(
     folder, texts = checkpoint(name), ["a dog jumps", "rain"]
     save_tokenizer(folder)
     clip = frames[:8] if name == "xclip" else np.ascontiguousarray(frames[:8, :, :36])
-    settings = {"model_name": str(folder), "normalize": True}
-    embeddings = (
-        load("hf_video", **settings, extraction_fps=25, device="cpu").extract(clip, source_fps=25).values["hf_video"]
-    )
+    settings = {"model": str(folder), "normalize": True}
+    embeddings = load("hf_video", **settings, fps=25, device="cpu").extract(clip, source_fps=25).values["hf_video"]
     actual = embeddings @ embed_text("hf_video", texts, **settings).T
     model = getattr(transformers, MODELS_WITH_TEXT[name][0]).from_pretrained(folder).eval()
     video = preprocess_clip(MODELS_WITH_TEXT[name][2](), clip)
@@ -458,13 +456,11 @@ def test_video_text_similarities_match_library(
 def test_zero_shot_clip_classification(checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]) -> None:
     folder, texts = checkpoint("xclip"), ("a dog jumps", "rain", "applause")
     save_tokenizer(folder)
-    settings = {"model_name": str(folder), "extraction_fps": 25, "source_fps": 25, "device": "cpu"}
+    settings = {"model": str(folder), "fps": 25, "source_fps": 25, "device": "cpu"}
     (outcome,) = extract(frames[:8], "hf_video", show_pred=True, pred_texts=texts, normalize=True, **settings)
     assert outcome.features is not None and outcome.features.predictions is not None, outcome.reason
     (prediction,) = outcome.features.predictions["hf_video"]
-    cosines = (
-        embed_text("hf_video", texts, model_name=str(folder), normalize=True) @ outcome.features.values["hf_video"][0]
-    )
+    cosines = embed_text("hf_video", texts, model=str(folder), normalize=True) @ outcome.features.values["hf_video"][0]
     scale = transformers.XCLIPModel.from_pretrained(folder).logit_scale.exp().item()
     logits = {entry.label: entry.logit for entry in prediction.classes}
     assert logits == pytest.approx(dict(zip(texts, scale * cosines, strict=True)), abs=1e-4)
@@ -482,7 +478,7 @@ def test_changed_config_conflicts_with_existing_output(
 ) -> None:
     folder, video = tmp_path / "net", write_video(tmp_path / "a.mp4", frames[:, :, :46])
     shutil.copytree(checkpoint("videomae"), folder)
-    options = {"model_name": str(folder), "extraction_fps": 25, "output_path": tmp_path / "out", "device": "cpu"}
+    options = {"model": str(folder), "fps": 25, "output": tmp_path / "out", "device": "cpu"}
     assert [outcome.status for _ in range(2) for outcome in extract(video, "hf_video", **options)] == [
         "done",
         "skipped",
@@ -499,7 +495,7 @@ def test_remote_code_is_never_run(checkpoint: Callable[[str], Path], tmp_path: P
     custom = {**config, "model_type": "custom", "auto_map": {"AutoConfig": "code.Config"}}
     (tmp_path / "net" / "config.json").write_text(json.dumps(custom))
     with pytest.raises(WeightsError, match="not a checkpoint that transformers can read without remote code"):
-        load("hf_video", model_name=str(tmp_path / "net"), device="cpu")
+        load("hf_video", model=str(tmp_path / "net"), device="cpu")
 
 
 def test_shards_without_index_are_rejected(shards: Path) -> None:
@@ -507,17 +503,17 @@ def test_shards_without_index_are_rejected(shards: Path) -> None:
     with pytest.raises(
         SettingsError, match=r"found neither; shards need their index, such as model\.safetensors\.index"
     ):
-        load("hf_video", model_name=str(shards), device="cpu")
+        load("hf_video", model=str(shards), device="cpu")
 
 
 @pytest.mark.parametrize("name", ["/no/such/folder", "./net", "owner/name/more", __file__])
 def test_missing_folder_is_rejected(name: str) -> None:
     with pytest.raises(SettingsError, match="no such folder; give the folder of a checkpoint, or a repository"):
-        load("hf_video", model_name=name, device="cpu")
+        load("hf_video", model=name, device="cpu")
 
 
 def test_pooling_keeps_unit_length_of_videoprism(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8], tmp_path: Path
 ) -> None:
     path = write_video(tmp_path / "a.mp4", np.concatenate([frames[:8, :, :36], frames[:8, :, :36] // 4]))
-    check_pooled_norm("hf_video", path, 0.64, tmp_path, model_name=str(checkpoint("videoprism")), extraction_fps=25)
+    check_pooled_norm("hf_video", path, 0.64, tmp_path, model=str(checkpoint("videoprism")), fps=25)

@@ -92,7 +92,7 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
     videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(12)) for name in "abcd"]
     out = tmp_path / "out"
-    settings: dict[str, Any] = {"weights": checkpoint, "stack_size": frames, "runtime": "torch", "output_path": out}
+    settings: dict[str, Any] = {"weights": checkpoint, "stack_size": frames, "runtime": "torch", "output": out}
     list(extract(videos, recipe="fvd", **settings))
     assert "outdated" not in str(compare(out, out).warnings)
     sidecar = next(out.rglob("a_*.json"))
@@ -138,7 +138,7 @@ def test_legacy_features_of_pytorch_i3d_are_reported_once(
 ) -> None:
     monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
     video, out = write_video(tmp_path / "a.mp4", gray_frames(13)), tmp_path / "out"
-    settings = {"streams": "rgb", "weights": pytorch_i3d, "stack_size": 12, "runtime": "torch", "output_path": out}
+    settings = {"streams": "rgb", "weights": pytorch_i3d, "stack_size": 12, "runtime": "torch", "output": out}
     list(extract(video, "i3d", **settings, **given))
     assert yaml.safe_load(next(out.rglob("*.yaml")).read_text())["i3d"].get("epsilon") == given.get("epsilon")
     sidecar = next(out.rglob("a_*.json"))

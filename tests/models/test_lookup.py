@@ -76,7 +76,7 @@ def test_config_of_a_folder_or_repository_selects_the_feature(
 
 def test_outputs_count_as_done_for_the_long_form(video: Path, tmp_path: Path) -> None:
     assert invoke("extract", LITE, video, "-o", tmp_path / "out").exit_code == 0
-    (outcome,) = extract(video, "timm", model_name=LITE, output_path=tmp_path / "out")
+    (outcome,) = extract(video, "timm", model=LITE, output=tmp_path / "out")
     assert outcome.status == "skipped"
     assert load(LITE).extract(video).values["timm"].shape == (10, 1280)
 

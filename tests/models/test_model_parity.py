@@ -39,7 +39,7 @@ def assert_close(actual: npt.NDArray[np.float32], expected: npt.NDArray[np.float
     indirect=["runtime"],
 )
 def test_resnet(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
-    extractor = load("resnet", model_name=name, weights=synthetic_checkpoint("resnet", name), device="cpu")
+    extractor = load("resnet", model=name, weights=synthetic_checkpoint("resnet", name), device="cpu")
     features, logits = extractor.streams[0].run(synthetic_weights.network_input(name, (1, 3, 224, 224), -2, 2))
     assert logits is not None
     assert_close(features, GOLDEN[f"{name}/features"], 1e-4)
@@ -149,10 +149,10 @@ def test_clip(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> No
     case = f"clip_{name.replace('/', '_')}"
     weights = synthetic_checkpoint("clip", case)
     image = synthetic_weights.network_input(f"clip_{name}", (1, 3, 224, 224), -1.8, 2.1)
-    extractor = load("clip", model_name=name, weights=weights, device="cpu", show_pred=True, pred_texts=TEXTS)
+    extractor = load("clip", model=name, weights=weights, device="cpu", show_pred=True, pred_texts=TEXTS)
     features, logits = extractor.streams[0].run(image)
     assert_close(features, GOLDEN[f"{case}/image_features"], 1e-4)
-    assert_close(embed_text("clip", TEXTS, model_name=name, weights=weights), GOLDEN[f"{case}/text_features"], 1e-4)
+    assert_close(embed_text("clip", TEXTS, model=name, weights=weights), GOLDEN[f"{case}/text_features"], 1e-4)
 
     # Zero-shot logits from the reference embeddings: cosine × exp(logit_scale). The synthetic logit_scale is 1.
     image_golden, text_golden = (unit(GOLDEN[f"{case}/{which}_features"]) for which in ("image", "text"))
@@ -167,7 +167,7 @@ def test_quick_gelu_is_used_only_if_weights_were_trained_with_it(
     # For any tag, open_clip builds ViT-B-32 without QuickGELU and only warns. OpenAI weights need QuickGELU, but LAION
     # weights do not.
     weights = synthetic_checkpoint("clip", "clip_ViT-B_32")
-    laion = load("clip", model_name="ViT-B-32/laion2b_s34b_b79k", weights=weights, device="cpu")
+    laion = load("clip", model="ViT-B-32/laion2b_s34b_b79k", weights=weights, device="cpu")
     features, _ = laion.streams[0].run(synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1))
     with pytest.raises(AssertionError):
         assert_close(features, GOLDEN["clip_ViT-B_32/image_features"], 1e-3)

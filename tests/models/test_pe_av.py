@@ -105,9 +105,7 @@ def library_features(folder: Path, video: Path, modality: str) -> npt.NDArray[np
 
 @pytest.mark.parametrize("modality", ["both", "audio"])
 def test_features_match_library(modality: str, checkpoint: Path, video: Path) -> None:
-    extractor = load(
-        "pe_av", model_name=str(checkpoint), modality=modality, extraction_fps=5, stack_size=5, device="cpu"
-    )
+    extractor = load("pe_av", model=str(checkpoint), modality=modality, fps=5, stack_size=5, device="cpu")
     features = extractor.extract(video)
     actual, expected = features.values["pe_av"], library_features(checkpoint, video, modality)
     assert actual.shape == expected.shape == (2, 24)
@@ -117,15 +115,15 @@ def test_features_match_library(modality: str, checkpoint: Path, video: Path) ->
 
 
 def test_collate_keeps_frames_on_their_device(checkpoint: Path) -> None:
-    (stream,) = load("pe_av", model_name=str(checkpoint), modality="video", device="cpu").streams
+    (stream,) = load("pe_av", model=str(checkpoint), modality="video", device="cpu").streams
     frames = [torch.empty(3, 32, 32, device="meta")] * 5
     assert stream.collate(frames).shape == (5, 3, 32, 32)
 
 
 @pytest.mark.parametrize("modality", ["both", "video"])
 def test_text_embeddings_and_predictions_match_library(modality: str, checkpoint: Path, video: Path) -> None:
-    settings: dict[str, Any] = {"model_name": str(checkpoint), "modality": modality}
-    clip = {"extraction_fps": 5, "stack_size": 5, "device": "cpu"}
+    settings: dict[str, Any] = {"model": str(checkpoint), "modality": modality}
+    clip = {"fps": 5, "stack_size": 5, "device": "cpu"}
     model = transformers.PeAudioVideoModel.from_pretrained(checkpoint).eval()
     words = transformers.AutoTokenizer.from_pretrained(checkpoint)(list(TEXTS), padding=True, return_tensors="pt")
     with torch.inference_mode():
@@ -152,8 +150,8 @@ def test_text_embeddings_and_predictions_match_library(modality: str, checkpoint
 def test_video_without_audio_is_not_applicable(checkpoint: Path, tmp_path: Path) -> None:
     silent = write_video(tmp_path / "silent.mp4", gray_frames(30))
     settings = {
-        "pe_av": {"model_name": str(checkpoint), "extraction_fps": 5},
-        "timm": {"model_name": "tf_efficientnet_lite0", "extraction_total": 1},
+        "pe_av": {"model": str(checkpoint), "fps": 5},
+        "timm": {"model": "tf_efficientnet_lite0", "extraction_total": 1},
     }
     outcomes = {outcome.feature: outcome for outcome in extract(silent, list(settings), device="cpu", **settings)}
     assert outcomes["pe_av"].status == "not applicable" and "no audio" in outcomes["pe_av"].reason
@@ -162,5 +160,5 @@ def test_video_without_audio_is_not_applicable(checkpoint: Path, tmp_path: Path)
 
 def test_fps_must_divide_the_sample_rate(checkpoint: Path) -> None:
     with pytest.raises(SettingsError, match=r"extraction_fps=29\.97 does not divide the audio sample rate"):
-        load("pe_av", model_name=str(checkpoint), extraction_fps=29.97, device="cpu")
-    load("pe_av", model_name=str(checkpoint), extraction_fps=29.97, modality="video", device="cpu")
+        load("pe_av", model=str(checkpoint), fps=29.97, device="cpu")
+    load("pe_av", model=str(checkpoint), fps=29.97, modality="video", device="cpu")

@@ -76,7 +76,7 @@ def retrieval_accuracy(actual: Rows, expected: Rows) -> float:
 @pytest.mark.slow
 @with_both_preprocessors
 def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
-    extractor = load("resnet", model_name="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"))
+    extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"))
     features = extractor.extract(bikes, end_seconds=END_SECONDS)
     actual, expected = align_with_golden(features, "bikes|resnet:model_name=resnet18:batch_size=16", END_SECONDS)
     assert np.abs(actual - expected).max() <= 1e-3 * np.abs(expected).max()
@@ -85,7 +85,7 @@ def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> 
 @pytest.mark.slow
 @on_openvino
 def test_timm_at_native_rate_with_real_weights(bikes: Path) -> None:
-    features = load("timm", model_name="tf_efficientnet_lite0").extract(bikes, end_seconds=END_SECONDS)
+    features = load("timm", model="tf_efficientnet_lite0").extract(bikes, end_seconds=END_SECONDS)
     actual, expected = align_with_golden(
         features, "bikes|timm:model_name=tf_efficientnet_lite0:batch_size=16", END_SECONDS
     )
@@ -97,7 +97,7 @@ def test_timm_at_native_rate_with_real_weights(bikes: Path) -> None:
 @pytest.mark.parametrize("rate", ["extraction_fps=5", "extraction_total=20"])
 def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
     name, _, value = rate.partition("=")
-    features = load("timm", model_name="tf_efficientnet_lite0", **{name: value}).extract(bikes)
+    features = load("timm", model="tf_efficientnet_lite0", **{name: value}).extract(bikes)
     actual, expected = align_with_golden(features, f"bikes|timm:model_name=tf_efficientnet_lite0:batch_size=16:{rate}")
     assert cosines(actual, expected).min() >= 0.95
     assert retrieval_accuracy(actual, expected) >= 0.95
@@ -105,7 +105,7 @@ def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
 
 @pytest.mark.slow
 def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
-    extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), extraction_fps=5)
+    extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), fps=5)
     features = extractor.extract(bikes, end_seconds=2)
     actual, expected = align_with_golden(features, "bikes|clip:model_name=ViT-B/32:batch_size=8:extraction_fps=5", 2)
     assert cosines(actual, expected).min() >= 0.99
@@ -114,9 +114,7 @@ def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: Standin) -> Non
 
 @pytest.mark.slow
 def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Standin) -> None:
-    extractor = load(
-        "resnet", model_name="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), extraction_fps=3
-    )
+    extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), fps=3)
     features = extractor.extract(bigbuckbunny)
     actual, expected = align_with_golden(
         features, "bigbuckbunny|resnet:model_name=resnet18:batch_size=16:extraction_fps=3"
@@ -145,7 +143,7 @@ def test_clips_at_another_rate(
 ) -> None:
     checkpoint = "r2plus1d_18_16_kinetics" if feature == "r21d" else "s3d"
     weights = synthetic_checkpoint(feature, checkpoint)
-    features = load(feature, weights=weights, extraction_fps=fps, batch_size=1).extract(bikes, end_seconds=seconds)
+    features = load(feature, weights=weights, fps=fps, batch_size=1).extract(bikes, end_seconds=seconds)
     # The default rate of S3D is 25 fps. The reference re-encodes the video even if that is the rate of the video.
     expected = golden("bikes|s3d" if feature == "s3d" else "bikes|r21d:extraction_fps=10", feature)
     actual = features.values[feature]

@@ -53,7 +53,7 @@ def images(bigbuckbunny: Path) -> list[Any]:
 
 
 def extract_values(source: Path | Video, feature: str, model_name: str) -> npt.NDArray[np.floating[Any]]:
-    (outcome,) = extract(source, feature, model_name=model_name, device="cpu")
+    (outcome,) = extract(source, feature, model=model_name, device="cpu")
     assert outcome.features is not None, outcome.reason
     return outcome.features.values[feature]
 

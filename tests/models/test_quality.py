@@ -221,7 +221,7 @@ def test_segments_are_measured_separately(tmp_path: Path) -> None:
 def test_runs_are_planned_saved_and_resumed(tmp_path: Path, format: str) -> None:
     path = write_tone(tmp_path / "a.mov", "sine=d=2")
     assert next(iter(plan(path, "quality"))).shapes == {"quality": {"quality": (10, 8)}}
-    runs = [list(extract(path, "quality", output_path=tmp_path / "out", on_extraction=format)) for _ in range(2)]
+    runs = [list(extract(path, "quality", output=tmp_path / "out", format=format)) for _ in range(2)]
     assert [outcome.status for (outcome,) in runs] == ["done", "skipped"]
     np.testing.assert_equal(load_features(tmp_path / "out").measures, measure(path))
 

@@ -26,7 +26,7 @@ TEXTS = ("a man in a car", "an elephant", "a cartoon rabbit")
 
 def load_published(feature, model_name, **settings):
     try:
-        return load(feature, model_name=model_name, device="cpu", **settings)
+        return load(feature, model=model_name, device="cpu", **settings)
     except WeightsError as error:
         if "could not be downloaded" not in str(error):
             raise
@@ -65,7 +65,7 @@ def test_siglip_embeddings_texts_and_probabilities(frames):
     with torch.no_grad():
         expected = model(**inputs)
     assert_close(features.values["hf_image"], expected.vision_model_output.pooler_output)
-    assert_close(embed_text("hf_image", TEXTS, model_name=SIGLIP), expected.text_model_output.pooler_output)
+    assert_close(embed_text("hf_image", TEXTS, model=SIGLIP), expected.text_model_output.pooler_output)
     for prediction, logits in zip(features.predictions["hf_image"], expected.logits_per_image, strict=True):
         actual = {entry.label: entry for entry in prediction.classes}
         assert [actual[text].logit for text in TEXTS] == pytest.approx(logits.tolist(), abs=1e-3)

@@ -55,7 +55,7 @@ def caffe2(synthetic_checkpoint: Standin) -> Caffe2:
 @pytest.mark.parametrize("name", ["slowfast_r50", "slowfast_4x16_r50"])
 def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Standin) -> None:
     weights, frames = synthetic_checkpoint("slowfast", name), slowfast.ARCHITECTURES[name].get("frames", 32)
-    (stream,) = load("slowfast", model_name=name, weights=weights, device="cpu", show_pred=True).streams
+    (stream,) = load("slowfast", model=name, weights=weights, device="cpu", show_pred=True).streams
     features, logits = stream.run(synthetic_weights.network_input(name, (1, 3, frames, 224, 224), -2, 2))
     assert logits is not None and features.shape[1:] == stream.row_shape
     assert error(features, GOLDEN[f"{name}_224/features"]) < 1e-4
@@ -64,9 +64,7 @@ def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Standin)
 
 @slow
 def test_slow_matches_pytorchvideo(synthetic_checkpoint: Standin) -> None:
-    extractor = load(
-        "slowfast", model_name="slow_r50", weights=synthetic_checkpoint("slowfast", "slow_r50"), show_pred=True
-    )
+    extractor = load("slowfast", model="slow_r50", weights=synthetic_checkpoint("slowfast", "slow_r50"), show_pred=True)
     frames = synthetic_weights.network_input("slow", (64, 256, 256, 3), 0, 256).astype(np.uint8)
     assert error(extractor.extract(frames, source_fps=30).embeddings, GOLDEN["slow_r50/features"]) < 1e-4
 
@@ -82,7 +80,7 @@ def test_slowfast_keys_and_shapes_match_pytorchvideo() -> None:
 
 @pytest.fixture(scope="module")
 def hero(caffe2: Caffe2) -> Extractor:
-    settings = {**HERO, "model_name": "slowfast_r50.pyslowfast"}
+    settings = {**HERO, "model": "slowfast_r50.pyslowfast"}
     return load("slowfast", weights=caffe2("slowfast_r50"), device="cpu", **settings)
 
 
@@ -130,7 +128,7 @@ def test_slowfast_preprocessing_matches_pytorchvideo(shape: tuple[int, int]) -> 
 @slow
 def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
     weights = caffe2("i3d_nonlocal")
-    (stream,) = load("i3d_resnet50", model_name="nonlocal", weights=weights, device="cpu", show_pred=True).streams
+    (stream,) = load("i3d_resnet50", model="nonlocal", weights=weights, device="cpu", show_pred=True).streams
     features, logits = stream.run(synthetic_weights.network_input("i3d_nonlocal", (1, 3, 16, 224, 224), -1, 1))
     assert logits is not None and features.shape[1:] == stream.row_shape
     # Synthetic weights lead to values around a million, where oneDNN's AVX-512 convolutions are off by 2e-4.
@@ -187,7 +185,7 @@ def test_error_names_the_variant_that_fits_the_checkpoint(caffe2: Caffe2) -> Non
     with pytest.raises(WeightsError, match=message):
         load("i3d_resnet50", weights=caffe2("i3d_nonlocal"), device="cpu")
     with pytest.raises(WeightsError, match=r'but of slowfast_r50; .*wrong shape.*give model_name="slowfast_r50"'):
-        load("slowfast", model_name="slowfast_4x16_r50", weights=caffe2("slowfast_r50"), device="cpu")
+        load("slowfast", model="slowfast_4x16_r50", weights=caffe2("slowfast_r50"), device="cpu")
 
 
 def test_caffe2_pickle_executes_no_code(tmp_path: Path) -> None:
@@ -209,13 +207,13 @@ def test_caffe2_pickle_executes_no_code(tmp_path: Path) -> None:
         ("slowfast", {"preprocessing": "herro"}, "unknown preprocessing 'herro': did you mean hero?"),
         (
             "slowfast",
-            {"model_name": "slowfast_r5"},
+            {"model": "slowfast_r5"},
             "unknown slowfast model_name 'slowfast_r5': did you mean slowfast_r50",
         ),
         ("i3d_resnet50", {"stack_size": 6}, "i3d_resnet50 needs a stack_size of at least 7, got 6"),
         (
             "i3d_resnet50",
-            {"model_name": "non-local"},
+            {"model": "non-local"},
             "unknown i3d_resnet50 model_name 'non-local': did you mean nonlocal",
         ),
     ],

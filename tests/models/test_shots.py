@@ -84,13 +84,13 @@ def test_real_videos_and_an_edited_film(runtime: str) -> None:
 
 
 def test_fast_finds_the_same_cuts_and_shares_a_folder(bikes: Path, tmp_path: Path) -> None:
-    (outcome,) = extract(bikes, "shots", fast=True, output_path=tmp_path)
+    (outcome,) = extract(bikes, "shots", fast=True, output=tmp_path)
     assert in_frames(outcome.features) == [[first, last + 1] for first, last in SCENES["bikes"]]
     assert outcome.features.record["settings"].items() >= {"window_frames": 300, "shrink_yuv": True}.items()
     # Features by shot take the saved shots, also without `fast`.
-    outcomes = extract(bikes, "tf_efficientnet_lite0", per="shot", fps=1, output_path=tmp_path)
+    outcomes = extract(bikes, "tf_efficientnet_lite0", per="shot", fps=1, output=tmp_path)
     assert [(one.status, len(one.features)) for one in outcomes] == [("skipped", 6), ("done", 6)]
-    (again,) = extract(bikes, "shots", fast=True, output_path=tmp_path)
+    (again,) = extract(bikes, "shots", fast=True, output=tmp_path)
     assert again.status == "skipped"
 
 
@@ -117,7 +117,7 @@ def film(tmp_path: Path, installed_families: None, monkeypatch: pytest.MonkeyPat
 def test_shots_export_to_csv_edl_and_otio(film: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     passes, samples = [], MediaFile.samples
     monkeypatch.setattr(MediaFile, "samples", lambda *args, **kwargs: passes.append(1) or samples(*args, **kwargs))
-    shots, colour = extract(film, "shots,colour", extraction_fps=1, dtype="int8", output_path=tmp_path / "out")
+    shots, colour = extract(film, "shots,colour", fps=1, dtype="int8", output=tmp_path / "out")
     assert in_frames(shots.features) == [[0, 20], [20, 49]] and len(colour.features) == 2 and len(passes) == 1
     files = {
         format: next(convert(tmp_path / "out", format, tmp_path / "lists")).files[0]
@@ -132,9 +132,9 @@ def test_shots_export_to_csv_edl_and_otio(film: Path, tmp_path: Path, monkeypatc
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_per_shot_gives_one_embedding_per_shot(format: str, film: Path, tmp_path: Path) -> None:
-    run: dict[str, Any] = {"per": "shot", "output_path": tmp_path / "out", "on_extraction": f"save_{format}"}
+    run: dict[str, Any] = {"per": "shot", "output": tmp_path / "out", "format": f"save_{format}"}
     if format == "parquet":  # existing shots are reused, whatever their settings
-        list(extract(film, "shots", min_seconds=0.1, output_path=tmp_path / "out", on_extraction="save_parquet"))
+        list(extract(film, "shots", min_seconds=0.1, output=tmp_path / "out", format="save_parquet"))
     shots, _ = extract(film, "colour", **run)
     assert (shots.feature, shots.status) == ("shots", "done" if format == "numpy" else "skipped")
     saved, frames = load_features(tmp_path / "out", feature="colour"), load("colour").extract(film).values["colour"]
@@ -161,8 +161,8 @@ def test_no_clip_of_any_family_crosses_a_cut(
 ) -> None:
     """Models whose weights would be downloaded output zeros: only the timestamps matter."""
     on, weights = StreamModel.load, StreamModel.local_weights.func
-    real = {"shots": {}, "hf_video": {"model_name": str(hf_video("vjepa2"))}, "pe_av": {"model_name": str(pe_av)}}
-    real["embeddinggemma"] = {"model_name": str(embeddinggemma), "modality": "both"}
+    real = {"shots": {}, "hf_video": {"model": str(hf_video("vjepa2"))}, "pe_av": {"model": str(pe_av)}}
+    real["embeddinggemma"] = {"model": str(embeddinggemma), "modality": "both"}
 
     def put_on(runner: StreamModel, placement: Any, key: str) -> None:
         runner.model = Runner(runner.stream, placement)
@@ -185,7 +185,7 @@ def test_no_clip_of_any_family_crosses_a_cut(
         segments="shots",
         tail="pad",
         **real,
-        torchvision_video={"model_name": "r3d_18"},
+        torchvision_video={"model": "r3d_18"},
     )
     assert len(outcomes) >= 10
     for outcome in outcomes:

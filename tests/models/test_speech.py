@@ -64,7 +64,7 @@ def tiny_folder() -> Path:
 
 @cache
 def load_tiny(**settings: Any) -> Extractor:
-    return load("speech", model_name=TINY, device="cpu", runtime="torch", **settings)
+    return load("speech", model=TINY, device="cpu", runtime="torch", **settings)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -160,7 +160,7 @@ def test_music_that_deceives_the_detector_has_no_words(transcribe: Transcribe) -
 
 def test_video_without_speech_is_done(tmp_path: Path) -> None:
     video = add_non_speech(Recording()).write(tmp_path / "music.wav")
-    run = partial(extract, video, "speech", model_name=TINY, output_path=tmp_path / "out")
+    run = partial(extract, video, "speech", model=TINY, output=tmp_path / "out")
     assert [outcome.status for _ in range(2) for outcome in run()] == ["done", "skipped"]
     speech = load_features(tmp_path / "out")
     assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
@@ -309,7 +309,7 @@ def test_generation_config_is_honored_as_by_transformers(
     recording, encoded = french_sentence
     model = transformers.WhisperForConditionalGeneration.from_pretrained(folder)
     tokens = model.generate(encoder_outputs=encoded, **settings)
-    extractor = load("speech", model_name=folder, device="cpu", runtime="torch", **settings)
+    extractor = load("speech", model=folder, device="cpu", runtime="torch", **settings)
     speech = extractor.extract(recording.write(tmp_path / "a.wav"))
     assert join_words(speech.texts) == processor.decode(tokens[0], skip_special_tokens=True).strip()
     assert speech.record["settings"].get("language") == settings.get("language")  # so that a rerun skips old outputs
@@ -325,7 +325,7 @@ def test_distilled_model_with_language_tokens_is_english_only(
 ) -> None:
     folder = copy_with_configs(tiny_folder, tmp_path / "student", generation, **config)
     with pytest.raises(SettingsError, match="English-only"):
-        load("speech", model_name=folder, **settings)
+        load("speech", model=folder, **settings)
 
 
 def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_path: Path) -> None:
@@ -336,14 +336,14 @@ def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_
     recording = Recording().say("transfer")
     with serving_hub(Hub({"a" * 40: files}), tmp_path / "hub") as hub:
         weights = str(tiny_folder / "model.safetensors")
-        extractor = load("speech", model_name=hub.repository, weights=weights, device="cpu", runtime="torch")
+        extractor = load("speech", model=hub.repository, weights=weights, device="cpu", runtime="torch")
     assert_matches(extractor.extract(recording.write(tmp_path / "a.wav")), recording)
 
 
 def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_folder: Path, tmp_path: Path) -> None:
     folder = copy_with_configs(tiny_folder, tmp_path / "tuned", {"language": "french"})
     videos = [Recording().say(name, language="fr").write(tmp_path / f"{name}.wav") for name in FRENCH[:2]]
-    run = partial(extract, videos, "speech", model_name=folder, runtime="torch", output_path=tmp_path / "out")
+    run = partial(extract, videos, "speech", model=folder, runtime="torch", output=tmp_path / "out")
     list(run())
     for video, detected in zip(videos, ("fr", "it"), strict=True):
         sidecar = next((tmp_path / "out").rglob(f"{video.stem}_speech.json"))
@@ -478,7 +478,7 @@ def talks(tmp_path: Path) -> dict[Path, Recording]:
 def test_windows_of_several_videos_share_a_batch(talks: dict[Path, Recording], monkeypatch: pytest.MonkeyPatch) -> None:
     sizes, step = set(), Whisper.step
     monkeypatch.setattr(Whisper, "step", lambda model, inputs: sizes.add(len(inputs[0])) or step(model, inputs))
-    outcomes = {outcome.location: outcome for outcome in extract(list(talks), "speech", model_name=TINY)}
+    outcomes = {outcome.location: outcome for outcome in extract(list(talks), "speech", model=TINY)}
     assert sizes == {3}
     for path, recording in talks.items():
         assert_matches(outcomes[str(path)].features, recording)
@@ -488,7 +488,7 @@ def test_runs_beside_another_feature_and_records_both_checkpoints(
     talks: dict[Path, Recording], tiny_folder: Path, tmp_path: Path
 ) -> None:
     (video, recording), *_ = talks.items()
-    run = partial(extract, video, "speech,shots", model_name=TINY, output_path=tmp_path / "out")
+    run = partial(extract, video, "speech,shots", model=TINY, output=tmp_path / "out")
     assert [outcome.status for _ in range(2) for outcome in run()] == ["done", "done", "skipped", "skipped"]
     speech = load_features(tmp_path / "out", feature="speech")
     assert_matches(speech, recording)
@@ -499,7 +499,7 @@ def test_runs_beside_another_feature_and_records_both_checkpoints(
 
 def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
     recording = Recording().say(*SENTENCES)
-    (planned,) = plan(recording.write(tmp_path / "a.wav"), "speech", model_name=TINY)
+    (planned,) = plan(recording.write(tmp_path / "a.wav"), "speech", model=TINY)
     assert planned.is_estimate and planned.sound_seconds["speech"] == pytest.approx(recording.seconds)
     assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
 
@@ -532,7 +532,7 @@ def test_folder_without_alignment_heads(tiny_folder: Path, tmp_path: Path, caplo
     omitted = shutil.ignore_patterns("generation_config.json", "tokenizer.json")
     folder = shutil.copytree(tiny_folder, tmp_path / "tuned", ignore=omitted)
     recording = Recording().say("transfer")
-    assert_matches(load("speech", model_name=str(folder)).extract(recording.write(tmp_path / "a.wav")), recording)
+    assert_matches(load("speech", model=str(folder)).extract(recording.write(tmp_path / "a.wav")), recording)
     assert "alignment_heads" in caplog.text
 
 
@@ -554,7 +554,7 @@ def test_invalid_settings(
     (folder / "model.safetensors").touch()
     (folder / "config.json").write_text(json.dumps(json.loads((folder / "config.json").read_text()) | config))
     with pytest.raises(SettingsError, match=message):
-        load("speech", model_name=str(folder), **settings)
+        load("speech", model=str(folder), **settings)
 
 
 def test_unsupported_feature_extractor_is_refused(tiny_folder: Path, tmp_path: Path) -> None:
@@ -562,12 +562,12 @@ def test_unsupported_feature_extractor_is_refused(tiny_folder: Path, tmp_path: P
     (folder / "model.safetensors").touch()
     transformers.WhisperFeatureExtractor(dither=0.1).save_pretrained(folder)
     with pytest.raises(SettingsError, match="WhisperFeatureExtractor could not be reproduced"):
-        load("speech", model_name=str(folder))
+        load("speech", model=str(folder))
 
 
 def test_size_in_place_of_a_repository() -> None:
     with pytest.raises(SettingsError, match=r"did you mean openai/whisper-base\.en"):
-        load("speech", model_name="base.en")
+        load("speech", model="base.en")
 
 
 def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,6 +26,4 @@ def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str],
 def test_pooling_keeps_unit_length(
     synthetic_checkpoint: Callable[[str, str], Path], bikes: Path, tmp_path: Path
 ) -> None:
-    check_pooled_norm(
-        "sscd", bikes, 4, tmp_path, weights=synthetic_checkpoint("sscd", "disc_mixup"), extraction_fps=0.5
-    )
+    check_pooled_norm("sscd", bikes, 4, tmp_path, weights=synthetic_checkpoint("sscd", "disc_mixup"), fps=0.5)

@@ -58,7 +58,7 @@ def test_model_matches_original_code(synthetic_checkpoint: Standin, labels: list
     clip = synthetic_weights.network_input(case, (1, 3, 4, 224, 224), 0, 1)
     extractor = load(
         "videomae_v2",
-        model_name=SMALL,
+        model=SMALL,
         stack_size=4,
         weights=synthetic_checkpoint("videomae_v2", SMALL),
         device="cpu",
@@ -82,7 +82,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Standin,
     images = np.random.default_rng(0).integers(0, 256, (23, 40, 60, 3), np.uint8)
     extractor = load(
         "videomae_v2",
-        model_name=SMALL,
+        model=SMALL,
         weights=synthetic_checkpoint("videomae_v2", SMALL),
         device="cpu",
         show_pred=True,
@@ -109,7 +109,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Standin,
     ("settings", "message"),
     [
         ({"stack_size": 15}, "videomae_v2 takes frames in pairs: stack_size must be even, got 15"),
-        ({"model_name": "vit_small"}, "unknown videomae_v2 model_name 'vit_small': did you mean vit_small_patch16_224"),
+        ({"model": "vit_small"}, "unknown videomae_v2 model_name 'vit_small': did you mean vit_small_patch16_224"),
     ],
 )
 def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:

@@ -175,7 +175,7 @@ def test_long_texts_are_not_cut_short(tmp_path: Path) -> None:
     inputs = transformers.AutoTokenizer.from_pretrained(folder)(texts, padding=True, return_tensors="pt")
     with torch.inference_mode():
         expected = model.get_text_features(inputs["input_ids"], inputs["attention_mask"]).pooler_output
-    assert_close(embed_text("hf_audio", texts, model_name=str(folder)), expected.numpy())
+    assert_close(embed_text("hf_audio", texts, model=str(folder)), expected.numpy())
 
 
 def test_calibration_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

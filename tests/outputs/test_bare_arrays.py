@@ -24,7 +24,7 @@ def save_reference_arrays(folder: Path, **arrays: Any) -> dict[Path, bytes]:
 
 
 def run(video: Path, output: Path, **settings: Any) -> Outcome:
-    (outcome,) = extract(video, "colour", output_path=output, device="cpu", **settings)
+    (outcome,) = extract(video, "colour", output=output, device="cpu", **settings)
     return outcome
 
 
@@ -59,11 +59,11 @@ def test_another_rate_is_replaced_only_with_overwrite(
     arrays: dict[str, Any], difference: str, video: Path, tmp_path: Path
 ) -> None:
     files = save_reference_arrays(tmp_path / "out" / "colour", **arrays)
-    refused = run(video, tmp_path / "out", extraction_fps=1)
+    refused = run(video, tmp_path / "out", fps=1)
     assert refused.status == "failed" and refused.error == "OutputError"
     assert difference in refused.reason and "overwrite=True" in refused.reason and "v_colour.npy" in refused.reason
     assert {path: path.read_bytes() for path in (tmp_path / "out" / "colour").iterdir()} == files
-    assert run(video, tmp_path / "out", extraction_fps=1, overwrite=True).status == "done"
+    assert run(video, tmp_path / "out", fps=1, overwrite=True).status == "done"
     assert len(np.load(tmp_path / "out" / "colour" / "v_colour.npy")) == 1
 
 
@@ -77,7 +77,7 @@ def test_unverifiable_settings_conflict(video: Path, tmp_path: Path) -> None:
 def test_leftovers_of_an_interruption_are_recomputed(video: Path, tmp_path: Path) -> None:
     assert run(video, tmp_path / "out").status == "done"
     (tmp_path / "out" / "colour" / "v_colour.json").unlink()
-    assert run(video, tmp_path / "out", extraction_fps=1).status == "failed"  # they may be a copy without sidecars
+    assert run(video, tmp_path / "out", fps=1).status == "failed"  # they may be a copy without sidecars
     assert run(video, tmp_path / "out").status == "done"
     # The reference tool's start times of a video `v_end` have the same name as our end times of `v`.
     for path in (tmp_path / "out" / "colour").iterdir():

@@ -71,7 +71,7 @@ def test_videos_are_packed_into_one_shard(format: str, output: Path | str) -> No
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_interruption_loses_no_finished_video(format: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     given = videos(4)
-    run = extract(given, "colour", output_path=tmp_path, on_extraction=f"save_{format}", source_fps=25, device="cpu")
+    run = extract(given, "colour", output=tmp_path, format=f"save_{format}", source_fps=25, device="cpu")
     for _ in range(3):
         next(run)
     run.close()
@@ -269,9 +269,9 @@ def test_video_is_loaded_from_a_shard_by_name(tmp_path: Path) -> None:
 
 def test_unsupported_feature_is_refused_before_extraction(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match=r"parquet cannot hold raft: outputs of varying size.*hdf5 or webdataset"):
-        extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_parquet", device="cpu")
+        extract("a.mp4", "raft", output=tmp_path, format="save_parquet", device="cpu")
     with pytest.raises(SettingsError, match="preview needs a format with files per video"):
-        extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_webdataset", preview=True, device="cpu")
+        extract("a.mp4", "raft", output=tmp_path, format="save_webdataset", preview=True, device="cpu")
 
 
 @pytest.mark.slow

@@ -23,7 +23,7 @@ from video_features.outputs.provenance import OutputMetadata
 from video_features.results import ClassScore, Outcome, Prediction
 from video_features.runner.resume.update_decision import decide_by_name
 
-LITE0 = {"model_name": "tf_efficientnet_lite0", "device": "cpu"}
+LITE0 = {"model": "tf_efficientnet_lite0", "device": "cpu"}
 FOLDER = Path("timm") / "tf_efficientnet_lite0"
 
 
@@ -250,7 +250,7 @@ def test_failed_write_keeps_the_previous_output(tmp_path: Path, monkeypatch: pyt
 
 
 def run(paths: Any, output: Path, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "timm", output_path=output, **LITE0, **settings))
+    return list(extract(paths, "timm", output=output, **LITE0, **settings))
 
 
 @pytest.mark.slow
@@ -283,9 +283,9 @@ def test_extract_writes_then_skips_then_repairs(tmp_path: Path) -> None:
 def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
     run(video, tmp_path / "out")
-    (refused,) = run(video, tmp_path / "out", extraction_fps=5)
+    (refused,) = run(video, tmp_path / "out", fps=5)
     assert refused.status == "failed" and "extraction_fps was not set and is 5)" in refused.reason
-    (replaced,) = run(video, tmp_path / "out", extraction_fps=5, overwrite=True)
+    (replaced,) = run(video, tmp_path / "out", fps=5, overwrite=True)
     assert replaced.status == "done"
     assert len(np.load(tmp_path / "out" / FOLDER / "grey_timm.npy")) == 1
 
@@ -317,7 +317,7 @@ def test_format_is_pickled_by_name(name: str) -> None:
 
 def test_print_mode_prints_array_statistics(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(4))
-    (outcome,) = extract(video, "timm", on_extraction="print", **LITE0)
+    (outcome,) = extract(video, "timm", format="print", **LITE0)
     assert outcome.features is not None and outcome.files == ()
     values = outcome.features.values["timm"]
     lines = capsys.readouterr().out.splitlines()

@@ -45,7 +45,7 @@ def test_outputs_are_written_and_replaced(
 ) -> None:
     pauses = deny(monkeypatch, tmp_path / "colour", winerror, times=3)
     for fps, frames in ((1, 4), (2, 8)):  # of 4 s
-        (outcome,) = extract(carphone, "colour", extraction_fps=fps, output_path=tmp_path, overwrite=True)
+        (outcome,) = extract(carphone, "colour", fps=fps, output=tmp_path, overwrite=True)
         assert outcome.status == "done", outcome.reason
         assert len(np.load(outcome.files[0])) == frames
     assert pauses

@@ -275,7 +275,7 @@ def test_legacy_outputs_are_checked_for_nan_and_infinity(format: str, number: fl
     given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", format)
 
     def rerun(**more: Any) -> list[str]:
-        return [outcome.status for outcome in extract(given, "trouble", output_path=root, **settings, **more)]
+        return [outcome.status for outcome in extract(given, "trouble", output=root, **settings, **more)]
 
     is_packed = format in SUFFIXES
     pattern = f"trouble-00000-*{SUFFIXES[format]}" if is_packed else "a_trouble.[np]*"
@@ -295,7 +295,7 @@ def test_damaged_preview_is_recomputed(tmp_path: Path) -> None:
     *_, (paths, feature, settings) = legacy_outputs.calls(tmp_path)
 
     def rerun(**more: Any) -> list[str]:
-        outcomes = extract(paths, feature, output_path=root, **settings, device="cpu", source_fps=25, **more)
+        outcomes = extract(paths, feature, output=root, **settings, device="cpu", source_fps=25, **more)
         return [outcome.status for outcome in outcomes]
 
     damage_file(root, "*_preview.mp4", UNREADABLE["zeros"])
@@ -384,8 +384,8 @@ def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s
 
 def test_a_rerun_rewrites_a_zero_filled_config(tmp_path):
     video = write_video(tmp_path / "a.mp4", gray_frames(2))
-    list(extract(video, "colour", output_path=tmp_path / "out"))
+    list(extract(video, "colour", output=tmp_path / "out"))
     (config,) = (tmp_path / "out").glob("**/configs/*.yaml")
     config.write_bytes(bytes(config.stat().st_size))
-    list(extract(video, "colour", output_path=tmp_path / "out"))
+    list(extract(video, "colour", output=tmp_path / "out"))
     assert "colour" in config.read_text(encoding="utf-8")

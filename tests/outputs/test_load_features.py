@@ -277,11 +277,11 @@ def test_two_videos_never_share_a_file(tmp_path: Path, installed_families: None)
     videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(count)) for name, count in (("v", 3), ("v_end", 5))]
     for order in (videos, videos[::-1]):
         out = tmp_path / order[0].stem
-        found = list(extract(order, "colour", output_path=out, device="cpu"))
+        found = list(extract(order, "colour", output=out, device="cpu"))
         assert [outcome.status for outcome in found] == ["done", "failed"]
         assert "would have the same name as one of" in found[1].reason and "id" in found[1].reason
         for overwrite in (False, True):  # in a separate run
-            (later,) = extract(order[1], "colour", output_path=out, device="cpu", overwrite=overwrite)
+            (later,) = extract(order[1], "colour", output=out, device="cpu", overwrite=overwrite)
             assert later.status == "failed" and f"{order[0].stem}_colour.json: give the video an id" in later.reason
         assert load_features(out).source == str(order[0])
 
@@ -467,7 +467,7 @@ def test_timestamps_of_a_video_named_v_end(tmp_path: Path) -> None:
 
 def test_extracted_features_are_read_back(tmp_path: Path, installed_families: None) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
-    (outcome,) = extract(video, "colour", output_path=tmp_path / "out", device="cpu")
+    (outcome,) = extract(video, "colour", output=tmp_path / "out", device="cpu")
     assert outcome.features is not None
     found = load_features(tmp_path / "out")
     np.testing.assert_array_equal(found.values["colour"], outcome.features.values["colour"])

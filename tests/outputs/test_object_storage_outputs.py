@@ -46,7 +46,7 @@ def out(s3: str, request: pytest.FixtureRequest) -> str:
 
 
 def run(paths: Any, out: str, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "colour", output_path=out, device="cpu", **settings))
+    return list(extract(paths, "colour", output=out, device="cpu", **settings))
 
 
 def statuses(outcomes: list[Outcome]) -> list[str]:
@@ -55,8 +55,8 @@ def statuses(outcomes: list[Outcome]) -> list[str]:
 
 @pytest.mark.parametrize("how", ["save_numpy", "save_pickle"])
 def test_bucket_gets_the_same_files_as_a_folder(videos: list[Path], tmp_path: Path, out: str, how: str) -> None:
-    here = list(extract(videos, "colour", output_path=tmp_path / "out", on_extraction=how, device="cpu"))
-    there = run(videos, out, on_extraction=how)
+    here = list(extract(videos, "colour", output=tmp_path / "out", format=how, device="cpu"))
+    there = run(videos, out, format=how)
     names = {path.relative_to(tmp_path / "out").as_posix() for local in here for path in local.files}  # type: ignore[union-attr]
     assert {name for name in objects(out) if name.startswith("colour/")} == names
     for local, remote in zip(here, there, strict=True):
@@ -147,22 +147,22 @@ def test_incomplete_output_is_recomputed(videos: list[Path], out: str) -> None:
 
 
 def test_conflicting_output_is_refused_or_replaced(videos: list[Path], out: str) -> None:
-    run(videos[0], out, on_extraction="save_pickle")
-    (refused,) = run(videos[0], out, extraction_fps=5)
+    run(videos[0], out, format="save_pickle")
+    (refused,) = run(videos[0], out, fps=5)
     assert refused.status == "failed"
     assert "extraction_fps was not set and is 5)" in refused.reason
-    (replaced,) = run(videos[0], out, extraction_fps=5, overwrite=True)
+    (replaced,) = run(videos[0], out, fps=5, overwrite=True)
     assert replaced.status == "done"
     assert not [name for name in objects(out) if name.endswith(".pkl")], "arrays of the earlier run must be removed"
-    assert statuses(run(videos[0], out, extraction_fps=5, overwrite=True)) == ["skipped"]
+    assert statuses(run(videos[0], out, fps=5, overwrite=True)) == ["skipped"]
 
 
 def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out: str) -> None:
-    (local,) = extract(videos[0], "colour", output_path=tmp_path / "out", device="cpu")
+    (local,) = extract(videos[0], "colour", output=tmp_path / "out", device="cpu")
     for path in local.files:
         assert isinstance(path, Path)
         put(f"{out}/{path.relative_to(tmp_path / 'out').as_posix()}", path.read_bytes())
-    (refused,) = run(videos[0], out, extraction_fps=5)
+    (refused,) = run(videos[0], out, fps=5)
     assert "extraction_fps was not set and is 5)" in refused.reason
     assert statuses(run(videos[0], out)) == ["skipped"]
     put(f"{out}/colour/a_colour.npy", b"half")
@@ -172,9 +172,7 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
 def test_concurrent_writes_are_seen(videos: list[Path], tmp_path: Path, out: str) -> None:
     run(videos[0], out)
     assert [state.done for state in status(out)] == [1]
-    script = (
-        "import sys; from video_features import extract; list(extract(sys.argv[1], 'colour', output_path=sys.argv[2]))"
-    )
+    script = "import sys; from video_features import extract; list(extract(sys.argv[1], 'colour', output=sys.argv[2]))"
     subprocess.run([sys.executable, "-c", script, str(videos[1]), out], env=install(tmp_path / "other"), check=True)
     assert sorted(state.done for state in status(out)) == [2]
 

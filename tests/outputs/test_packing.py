@@ -36,8 +36,8 @@ def extract_without_packing(given: dict[str, np.ndarray], folder: Path | str, fo
     run = extract(
         given,
         "colour",
-        output_path=folder,
-        on_extraction=f"save_{format}",
+        output=folder,
+        format=f"save_{format}",
         source_fps=25,
         device="cpu",
         **settings,  # type: ignore[arg-type]
@@ -143,7 +143,7 @@ def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         write_video(folder / "new.avi", gray_frames(2 + names.index(name)))
         (folder / "new.avi").rename(folder / name)
-    settings = {"output_path": tmp_path / "out", "on_extraction": f"save_{format}", "device": "cpu"}
+    settings = {"output": tmp_path / "out", "format": f"save_{format}", "device": "cpu"}
     paths = [str(folder / name) for name in names]
     outcomes = list(extract(paths, "colour", layout="mirror", input_root=folder, **settings))
     assert [outcome.reason for outcome in outcomes] == [""] * len(names)
@@ -173,7 +173,7 @@ def test_video_packed_by_another_run_is_not_extracted_again(tmp_path: Path, monk
     store, given = f"memory://{tmp_path.name}", videos(4)
     waiting = {name: given[name] for name in ("v2", "v3")}
     extract_without_packing(waiting, store, "parquet")
-    run = extract(given, "colour", output_path=store, on_extraction="save_parquet", source_fps=25, device="cpu")
+    run = extract(given, "colour", output=store, format="save_parquet", source_fps=25, device="cpu")
     assert next(run).status == "done"
     extracted(waiting, store, "parquet")
     assert [outcome.status for outcome in run] == ["done", "skipped", "skipped"]
@@ -290,7 +290,7 @@ def test_closed_run_stops_packing(command: str, tmp_path: Path, monkeypatch: pyt
         patch.setattr(packer, "MAX_SHARD_VIDEOS", 2)
         patch.setattr(packer.Packer, "pack", pack_until_stopped)
         if command == "extract":
-            run = extract(given, "colour", output_path=output, on_extraction="parquet", source_fps=25, device="cpu")
+            run = extract(given, "colour", output=output, format="parquet", source_fps=25, device="cpu")
         else:
             extracted(given, tmp_path / "arrays", "numpy")
             run = convert(tmp_path / "arrays", "parquet", output)

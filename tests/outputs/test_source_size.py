@@ -17,7 +17,7 @@ def test_video_metadata_has_the_frame_size(small_r21d: Path, carphone: Path, tmp
     frames = np.zeros((2, 144, 176, 3), np.uint8)
     for k, frame in enumerate(frames):
         PIL.Image.fromarray(frame).save(tmp_path / f"{k}.png")
-    extractor = load("r21d", weights=small_r21d, tail="pad", extraction_fps=1)
+    extractor = load("r21d", weights=small_r21d, tail="pad", fps=1)
     for source in (carphone, tmp_path, frames):
         record = SourceMetadata.from_json(extractor.extract(source, source_fps=1).record["source"])
         assert (record.width, record.height) == (176, 144)

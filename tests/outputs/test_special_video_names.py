@@ -51,7 +51,7 @@ def test_every_video_keeps_its_own_features(
 
     names = list(filter(is_allowed_name, names))
     given = videos(names, 0)
-    run = extract(given, "colour", output_path=output, on_extraction=f"save_{format}", source_fps=25, device="cpu")
+    run = extract(given, "colour", output=output, format=f"save_{format}", source_fps=25, device="cpu")
     assert [next(run).reason for _ in given] == [""] * len(given)
     run.close()  # before they are packed
     given |= videos(names[::3], 100)

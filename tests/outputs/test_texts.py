@@ -50,7 +50,7 @@ def recordings(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
 
 
 def transcribe(recordings: list[Path], folder: Path, format: str = "numpy", **settings: Any) -> list[str]:
-    outcomes = list(extract(recordings, "speech", output_path=folder, on_extraction=format, device="cpu", **settings))
+    outcomes = list(extract(recordings, "speech", output=folder, format=format, device="cpu", **settings))
     for outcome in outcomes:
         assert outcome.features is not None, outcome.reason
         assert outcome.features.texts == WORDS[outcome.features.name]
@@ -133,7 +133,7 @@ def test_alignment_to_the_words_keeps_them(recordings: list[Path]) -> None:
 
 
 def test_words_are_printed(recordings: list[Path], capsys: pytest.CaptureFixture[str]) -> None:
-    assert {outcome.status for outcome in extract(recordings, "speech", on_extraction="print")} == {"done"}
+    assert {outcome.status for outcome in extract(recordings, "speech", format="print")} == {"done"}
     assert "texts\n['Good', 'bye!']\n" in capsys.readouterr().out
 
 
@@ -141,7 +141,7 @@ def test_analysis_of_embeddings_refuses_or_skips_speech(recordings: list[Path], 
     transcribe(recordings, tmp_path)
     with pytest.raises(OutputError, match="no saved features with embeddings, only speech"):
         find_duplicates(tmp_path)
-    list(extract(recordings, "loudness", output_path=tmp_path, device="cpu"))
+    list(extract(recordings, "loudness", output=tmp_path, device="cpu"))
     with pytest.raises(OutputError, match="speech have no embeddings; choose loudness"):
         compare(tmp_path, tmp_path, feature="speech")
 

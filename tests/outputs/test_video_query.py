@@ -28,7 +28,7 @@ def videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_families: 
 
 
 def save(inputs: object, **settings: object) -> list[str]:
-    outcomes = list(extract(inputs, "colour", output_path="out", device="cpu", **settings))
+    outcomes = list(extract(inputs, "colour", output="out", device="cpu", **settings))
     assert {outcome.status for outcome in outcomes} == {"done"}
     return [outcome.location for outcome in outcomes]
 

@@ -41,7 +41,7 @@ def test_last_column_of_an_odd_width_is_converted(colours, tmp_path):
 
 def embed_bikes(bikes):
     """Return the features of the first frames, our embeddings of two of them, and the reference's on x86."""
-    features = load("timm", model_name="tf_efficientnet_lite0", device="cpu").extract(bikes, end_seconds=0.24)
+    features = load("timm", model="tf_efficientnet_lite0", device="cpu").extract(bikes, end_seconds=0.24)
     with np.load(GOLDEN / "pipelines.npz") as golden:
         expected = golden["bikes|timm:model_name=tf_efficientnet_lite0:batch_size=16|timm"][:2]  # of every fifth frame
     return features, features.embeddings[::5], expected

@@ -44,7 +44,7 @@ def read_levels(folder):
 
 
 def run_trouble(videos, folder, **settings):
-    return [outcome.status for outcome in extract(videos, "trouble", output_path=folder, device="cpu", **settings)]
+    return [outcome.status for outcome in extract(videos, "trouble", output=folder, device="cpu", **settings)]
 
 
 def start_trouble(environment, folder, *options, **variables):
@@ -104,8 +104,8 @@ def test_killed_run_is_resumed(environment, tmp_path):
 @pytest.mark.parametrize("folder", ["données 视频 🎬", "/".join(["long" * 15] * 5)], ids=["non-ASCII", "over 260"])
 def test_unusual_paths(folder, format, tmp_path):
     video, out = write_gray_video(tmp_path / folder / "видео é.avi", 50), tmp_path / folder / "выход"
-    assert run_trouble(video, out, on_extraction=format) == ["done"]
-    assert run_trouble(video, out, on_extraction=format) == ["skipped"]
+    assert run_trouble(video, out, format=format) == ["done"]
+    assert run_trouble(video, out, format=format) == ["skipped"]
     assert read_levels(out) == {"видео é": 50}
 
 
@@ -136,8 +136,8 @@ def test_unc_paths(format, tmp_path):
     if not share.exists():
         pytest.skip("Windows' administrative shares are turned off")
     write_gray_video(tmp_path / "videos/day 1/a.avi", 50)
-    assert run_trouble(share / "videos", share / "out", recursive=True, on_extraction=format) == ["done"]
-    assert run_trouble(share / "videos", share / "out", recursive=True, on_extraction=format) == ["skipped"]
+    assert run_trouble(share / "videos", share / "out", recursive=True, format=format) == ["done"]
+    assert run_trouble(share / "videos", share / "out", recursive=True, format=format) == ["skipped"]
     assert read_levels(share / "out") == read_levels(tmp_path / "out") == {"day 1/a": 50}
 
 
@@ -161,7 +161,7 @@ def test_output_that_stays_open_is_reported_and_extracted_later(tmp_path, monkey
     run_trouble(video, tmp_path / "out")
     write_gray_video(video, 60, frames=3)
     with (tmp_path / "out/trouble/a_trouble.npy").open("rb"):
-        (outcome,) = extract(video, "trouble", output_path=tmp_path / "out", device="cpu", overwrite=True)
+        (outcome,) = extract(video, "trouble", output=tmp_path / "out", device="cpu", overwrite=True)
     assert outcome.status == "failed" and "a_trouble.npy" in outcome.reason and "another program" in outcome.reason
     assert run_trouble(video, tmp_path / "out", overwrite=True) == ["done"]
     assert read_levels(tmp_path / "out") == {"a": 60}
@@ -215,7 +215,7 @@ def test_project_from_another_system_is_resumed_and_cut(former_path, tmp_path):
 
     table = here / "table.csv"
     subprocess.run(command("table", here / "out", "--save", table), check=True)
-    assert [clip.status for clip in cut(table, into=here / "clips")] == ["done"]
+    assert [clip.status for clip in cut(table, output=here / "clips")] == ["done"]
     assert run_trouble(here / "videos", here / "out") == ["skipped"]
 
 

@@ -117,7 +117,7 @@ def test_nothing_is_guessed(features: Any, options: Any, message: str) -> None:
 
 def test_outcomes_and_saved_features(tmp_path: Path, installed_families: None) -> None:
     video = write_audio(tmp_path / "a.mkv", tones(1), pictures=gray_frames(25))
-    outcomes = list(extract(video, "colour,loudness", device="cpu", output_path=tmp_path / "out"))
+    outcomes = list(extract(video, "colour,loudness", device="cpu", output=tmp_path / "out"))
     both = align(outcomes, step_seconds=0.2)
     for outcome, count in zip(outcomes, (5, 2), strict=True):
         expected = outcome.features.embeddings.reshape(5, count, -1).mean(axis=1)

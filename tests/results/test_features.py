@@ -42,7 +42,7 @@ def make_two_streams() -> Features:
 @pytest.mark.parametrize(("dtype", "tolerance"), [("float32", 1e-4), ("float16", 0.1), ("int8", 1)])
 @pytest.mark.parametrize("format", ["numpy", "pickle", "parquet", "safetensors"])
 def test_every_form_has_the_same_interface(format: str, dtype: str, tolerance: float, tmp_path: Path) -> None:
-    settings = {"output_path": tmp_path, "on_extraction": format, "dtype": dtype, "source_fps": 25, "device": "cpu"}
+    settings = {"output": tmp_path, "format": format, "dtype": dtype, "source_fps": 25, "device": "cpu"}
     forms = [
         outcome.features for _ in ("done", "skipped") for outcome in extract({"a.1": FRAMES}, "colour", **settings)
     ]
@@ -120,12 +120,12 @@ def test_names_are_those_of_the_outputs(tmp_path: Path) -> None:
     assert extractor.extract(FRAMES, source_fps=5, start_seconds=0.4, end_seconds=1).name == "array_0.4_1"
     assert extractor.extract(Video(FRAMES, id="goal"), source_fps=5, start_seconds=1).name == "goal"
     extracted({"goal": FRAMES}, tmp_path / "out", "numpy")
-    (outcome,) = convert(tmp_path / "out", to="parquet", into=tmp_path / "converted")
+    (outcome,) = convert(tmp_path / "out", format="parquet", output=tmp_path / "converted")
     assert outcome.features.name == "goal"
 
 
 def test_repr_is_short_and_reads_no_file(tmp_path: Path) -> None:
-    (outcome,) = extract({"a": FRAMES}, "colour", output_path=tmp_path, source_fps=25, device="cpu")
+    (outcome,) = extract({"a": FRAMES}, "colour", output=tmp_path, source_fps=25, device="cpu")
     loaded = [load_features(tmp_path), *iter_features(tmp_path)]
     (tmp_path / "colour" / "a_colour.npy").unlink()
     assert all(repr(features).startswith("Features(name='a', feature='colour'") for features in loaded)

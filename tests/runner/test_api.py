@@ -29,7 +29,7 @@ from video_features.models.clip import modeling_clip
 from video_features.models.timm import modeling_timm
 from video_features.settings.parsing import coerce
 
-LITE0 = {"model_name": "tf_efficientnet_lite0", "device": "cpu"}
+LITE0 = {"model": "tf_efficientnet_lite0", "device": "cpu"}
 SECONDS: dict[str, Any] = {**LITE0, "source_fps": 1}
 
 
@@ -99,7 +99,7 @@ def test_extract_rejects_invalid_settings_eagerly() -> None:
     with pytest.raises(SettingsError, match="unknown feature 'clp': did you mean clip"):
         extract("a.mp4", "clp")
     with pytest.raises(SettingsError, match=r'on_extraction="save_numpy" needs an output_path'):
-        extract("a.mp4", "timm", on_extraction="save_numpy", **LITE0)
+        extract("a.mp4", "timm", format="save_numpy", **LITE0)
 
 
 def test_array_gives_the_same_embeddings_as_its_file(tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def test_arrays_have_names() -> None:
 
 def test_load_rejects_run_settings() -> None:
     with pytest.raises(SettingsError, match=r"load does not take output_path: give source_fps to .*, and other"):
-        load("timm", output_path="out", **LITE0)
+        load("timm", output="out", **LITE0)
 
 
 @pytest.mark.usefixtures("installed_families")
@@ -154,7 +154,7 @@ def test_coca_embeddings_are_not_normalized() -> None:
 def test_a_text_encoder_of_another_library_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with pytest.raises(SettingsError, match=r"roberta-ViT-B-32/laion2b_s12b_b32k needs an extra: pip inst"):
-        load("clip", model_name="roberta-ViT-B-32/laion2b_s12b_b32k", weights="w.pth")
+        load("clip", model="roberta-ViT-B-32/laion2b_s12b_b32k", weights="w.pth")
 
 
 @pytest.mark.slow
@@ -171,7 +171,7 @@ def test_timestamps_are_native_by_default_and_regular_with_extraction_fps(tmp_pa
     every = load("timm", **LITE0).extract(video)
     assert every.timestamps_ms.tolist() == times
     assert every.end_timestamps_ms[:-1].tolist() == times[1:]
-    ticks = load("timm", extraction_fps=2, **LITE0).extract(video)
+    ticks = load("timm", fps=2, **LITE0).extract(video)
     assert ticks.timestamps_ms.tolist() == [0, 500, 1000, 1500]
     assert ticks.end_timestamps_ms.tolist() == [500, 1000, 1500, 2000]
     # At 2 fps the frames at 0.1 s, 0.71 s, 0.71 s and 0.71 s are sampled (FFmpeg rounds 0.7 s and 0.71 s to tick 1).
@@ -199,8 +199,8 @@ def test_several_features_decode_each_video_once(
     )
     video = write_video(tmp_path / "a.mp4", gray_frames(10))
     settings: dict[str, Any] = {
-        "timm": {"model_name": "tf_efficientnet_lite0", "extraction_fps": 5},
-        "resnet": {"model_name": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
+        "timm": {"model": "tf_efficientnet_lite0", "fps": 5},
+        "resnet": {"model": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
     }
     together = {outcome.feature: outcome.features for outcome in extract(video, ["timm", "resnet"], **settings)}
     assert decodings == [str(video)]
@@ -219,7 +219,7 @@ def test_features_reject_mismatched_lengths() -> None:
 
 @pytest.mark.slow
 def test_predictions_of_real_weights_on_a_real_video(bikes: Path) -> None:
-    features = load("timm", show_pred=True, extraction_fps=1, **LITE0).extract(bikes)
+    features = load("timm", show_pred=True, fps=1, **LITE0).extract(bikes)
     assert features.predictions is not None and len(features.predictions["timm"]) == 10
     seen = {entry.label.split(",")[0] for row in features.predictions["timm"] for entry in row.classes}
     assert {"unicycle", "mountain bike"} <= seen
@@ -232,9 +232,7 @@ def test_predictions_of_real_weights_on_a_real_video(bikes: Path) -> None:
 
 def test_probabilities_are_a_softmax_over_all_classes(synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     frames = np.stack(list(gray_frames(3)))
-    extractor = load(
-        "resnet", model_name="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), show_pred=True
-    )
+    extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), show_pred=True)
     features = extractor.extract(frames, source_fps=1)
     labels = extractor.streams[0].labels
     state = synthetic_weights.state_dict("resnet", "resnet18")
@@ -253,7 +251,7 @@ def test_clip_chooses_among_texts_by_default_kinetics_400(tmp_path: Path) -> Non
     texts = clip_family._get_prompts(None)
     assert len(texts) == 400 and texts["playing violin"] == "a photo of playing violin"
     torch.save(small_clip(), tmp_path / "clip.pth")
-    overrides = {"model_name": "custom", "weights": tmp_path / "clip.pth"}
+    overrides = {"model": "custom", "weights": tmp_path / "clip.pth"}
     extractor = load("clip", **overrides, show_pred=True, pred_texts="[a dog, a cat, a violin]")
     features = extractor.extract(np.stack(list(gray_frames(2))), source_fps=1)
     assert features.predictions is not None
@@ -283,7 +281,7 @@ def test_labels_follow_the_pretraining_tag() -> None:
         assert len(labels) == classes and any(expected in label for label in labels)
     name = "vit_base_patch16_siglip_224.webli"
     with pytest.raises(SettingsError, match=f"{name} has no classifier, so there is nothing to predict"):
-        load("timm", model_name=name, show_pred=True)
+        load("timm", model=name, show_pred=True)
 
 
 def test_list_models() -> None:

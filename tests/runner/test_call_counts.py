@@ -31,7 +31,7 @@ def videos(tmp_path: Path) -> list[Path]:
 
 
 def start(videos: list[Path], out: Path | str) -> Iterator[Outcome]:
-    return extract(videos, "trouble", output_path=out, device="cpu")
+    return extract(videos, "trouble", output=out, device="cpu")
 
 
 def get_sidecar(out: Path, video: Path) -> Path:
@@ -85,7 +85,7 @@ def test_a_job_claims_few_videos_until_its_model_has_answered(
 ) -> None:
     calls = record_path_calls(monkeypatch, tmp_path)
     monkeypatch.setattr("video_features.runner.engines.worker_loop.LINGER_SECONDS", 0.2)
-    with closing(extract(videos, "trouble", output_path=tmp_path / "out", device="cpu", batch_size=64)) as outcomes:
+    with closing(extract(videos, "trouble", output=tmp_path / "out", device="cpu", batch_size=64)) as outcomes:
         next(outcomes)
         assert 1 <= len({path for path in calls if path.endswith(".claim")}) <= 8
 
@@ -99,6 +99,6 @@ def test_a_first_run_makes_at_most_8_requests_per_video(
     # As in a worker process or on Ray, where the worker does not have the scheduler's listing.
     monkeypatch.setattr("video_features.runner.job.choose_executor", choose_executor)
     with delayed(seconds=0) as proxy:
-        list(extract(videos[:3], "trouble", output_path=f"{s3}/counted", device="cpu"))
+        list(extract(videos[:3], "trouble", output=f"{s3}/counted", device="cpu"))
         requests = [line for line in proxy.requests if "/001_" in line or "2F001_" in line]
     assert 5 <= len(requests) <= 8, requests

@@ -50,8 +50,8 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
 @pytest.mark.slow
 def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     features: dict[str, dict[str, Any]] = {
-        "r21d": {"tail": "pad", "extraction_fps": 3},
-        "resnet": {"model_name": "resnet18", "extraction_total": 4},
+        "r21d": {"tail": "pad", "fps": 3},
+        "resnet": {"model": "resnet18", "extraction_total": 4},
     }
     (planned,) = plan(bikes, list(features), **features)
     assert (planned.location, planned.seconds, planned.fps) == (str(bikes), 10, 25)
@@ -65,15 +65,15 @@ def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable
 @pytest.mark.parametrize(
     ("feature", "settings", "embedding_shape"),
     [
-        ("resnet", {"model_name": "resnet34"}, (512,)),
+        ("resnet", {"model": "resnet34"}, (512,)),
         ("resnet", {}, (2048,)),
         ("clip", {}, (512,)),
-        ("clip", {"model_name": "RN50"}, (1024,)),
-        ("clip", {"model_name": "ViT-L-14/laion2b_s32b_b82k"}, (768,)),
+        ("clip", {"model": "RN50"}, (1024,)),
+        ("clip", {"model": "ViT-L-14/laion2b_s32b_b82k"}, (768,)),
         # The embedding is the hidden layer, not the last convolution with 288 channels.
-        ("timm", {"model_name": "mobilenetv3_small_050"}, (1024,)),
-        ("timm", {"model_name": "vit_giant_patch14_dinov2"}, (1536,)),
-        ("torchvision_video", {"model_name": "swin3d_b", "stack_size": 8}, (1024,)),
+        ("timm", {"model": "mobilenetv3_small_050"}, (1024,)),
+        ("timm", {"model": "vit_giant_patch14_dinov2"}, (1536,)),
+        ("torchvision_video", {"model": "swin3d_b", "stack_size": 8}, (1024,)),
     ],
 )
 def test_embedding_shapes_are_known_without_weights(

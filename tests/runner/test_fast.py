@@ -39,7 +39,7 @@ def videos(tmp_path):
 
 def run(videos, vit, folder, *, has_bf16, **settings):
     with simulated_bf16_cpu() if has_bf16 else nullcontext():
-        return list(extract(videos, "hf_image", model=vit, runtime="torch", output_path=folder, **settings))
+        return list(extract(videos, "hf_image", model=vit, runtime="torch", output=folder, **settings))
 
 
 def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
@@ -80,7 +80,7 @@ def test_gpu_needs_ampere(capability, precision, vit, monkeypatch):
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_folder_resumes_on_another_cpu(format, vit, videos, tmp_path):
-    folder, settings = tmp_path / "out", {"on_extraction": format}
+    folder, settings = tmp_path / "out", {"format": format}
     run(videos[:1], vit, folder, has_bf16=True, **settings)  # before the hint to use fast
     second = run(videos[:2], vit, folder, has_bf16=True, fast=True, **settings)
     third = run(videos, vit, folder, has_bf16=False, fast=True, **settings)

@@ -50,7 +50,7 @@ def write(*paths, first=1):
 
 
 def run(videos="v", feature="colour", **settings):
-    return list(extract(videos, feature, output_path="out", device="cpu", **settings))
+    return list(extract(videos, feature, output="out", device="cpu", **settings))
 
 
 def list_contents():
@@ -69,7 +69,7 @@ def test_claims_of_a_killed_release_are_taken_over_without_optional_calls(root, 
     lease.write_text("filelock/2\npid=9742\nhost=node7\nmode=lease\ntoken=41b9\nduration=60.0\nstart=24468\n")
     os.utime(lease, (1e9, 1e9))
     file_systems.refuse_optional_calls(monkeypatch)
-    assert [outcome.status for outcome in run(on_extraction="parquet")] == ["done", "done"]
+    assert [outcome.status for outcome in run(format="parquet")] == ["done", "done"]
     assert len(list(out.glob("colour/*.parquet"))) == 1 and not list(lease.parent.iterdir())
 
 
@@ -91,10 +91,10 @@ def test_mounted_bucket_is_warned_about_once(mount, shard, count, root, monkeypa
 def test_new_letter_case_is_a_move(disk, recursive, format, root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / disk)
     write("v/a.avi", "v/b.avi")
-    run(recursive=recursive, on_extraction=format)
+    run(recursive=recursive, format=format)
     Path("v/a.avi").rename("spare").rename("v/A.avi")
     for prune, change in ((False, "moved"), (True, "")):
-        assert run(recursive=recursive, on_extraction=format, prune=prune)[0].change == change
+        assert run(recursive=recursive, format=format, prune=prune)[0].change == change
         assert list_contents() == [("v/A.avi", 1), ("v/b.avi", 2)]
         assert not find_duplicates("out", threshold=0.99999, with_flat=True).pairs
         assert [(report.videos, report.done) for report in status("out")] == [(2, 2)]
@@ -145,9 +145,9 @@ def test_names_that_differ_in_case_do_not_replace_each_other(root, monkeypatch):
 def test_forbidden_characters_fail_only_their_video(format, root, monkeypatch):
     file_systems.forbid_characters(monkeypatch, root / "out")
     write("v/12:30 what?.avi", "v/b.avi")
-    failed, done = run(on_extraction=format)
+    failed, done = run(format=format)
     assert "characters in a name: : ?" in failed.reason and (failed.fault, done.status) == ("video", "done")
-    assert run(Video("v/12:30 what?.avi", id="noon"), on_extraction=format)[0].status == "done"
+    assert run(Video("v/12:30 what?.avi", id="noon"), format=format)[0].status == "done"
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(0, "skipped"), (0.12, "skipped"), (2, "skipped"), (4, "failed")])
@@ -214,10 +214,10 @@ def test_read_only_disk_is_named_as_the_cause(root, monkeypatch):
 
 def test_status_and_dry_run_agree_on_deleted_predictions():
     write("v/a.avi", "v/b.avi")
-    settings = {"model_name": "tf_efficientnet_lite0", "show_pred": True, "runtime": "torch"}
+    settings = {"model": "tf_efficientnet_lite0", "show_pred": True, "runtime": "torch"}
     run(feature="timm", **settings)
     next(Path("out").rglob("a_timm_pred.jsonl")).unlink()
-    assert [one.actions["timm"] for one in plan("v", "timm", output_path="out", **settings)] == ["extract", "skip"]
+    assert [one.actions["timm"] for one in plan("v", "timm", output="out", **settings)] == ["extract", "skip"]
     assert [(report.done, report.left) for report in status("out")] == [(1, 1)]
     advice = CliRunner().invoke(cli, ["status", "out"]).output
     assert "rerun" in advice and "--verify" not in advice

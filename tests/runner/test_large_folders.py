@@ -49,7 +49,7 @@ class Folder:
 
     def run(self, videos=None, **settings):
         outcomes = extract(
-            videos or self.videos, "colour", output_path=self.out, on_extraction=self.format, device="cpu", **settings
+            videos or self.videos, "colour", output=self.out, format=self.format, device="cpu", **settings
         )
         return list(outcomes)
 
@@ -217,7 +217,7 @@ def test_moved_videos_are_grouped_alike_in_batches_and_one_by_one(folder, monkey
 
 def test_load_by_name_does_not_list_the_videos_in_object_storage(folder, s3):
     url = f"{s3}/by_name"
-    list(extract(folder.videos, "colour", output_path=url, device="cpu"))
+    list(extract(folder.videos, "colour", output=url, device="cpu"))
     with delayed(seconds=0) as proxy:
         assert get_number(load_features(url, video="v07", feature="colour")) == 7
         requests = [line.replace("%2F", "/") for line in proxy.requests]

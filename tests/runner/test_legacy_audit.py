@@ -37,7 +37,7 @@ def folder(tmp_path: Path) -> Path:
 
 def rerun(folder: Path, **settings: Any) -> dict[str, tuple[str, tuple[str, ...]]]:
     """Return the status and warnings by file name."""
-    outcomes = [*extract([folder / "rest.mp4", folder / "moves.mp4"], "colour", extraction_fps=1, **settings)]
+    outcomes = [*extract([folder / "rest.mp4", folder / "moves.mp4"], "colour", fps=1, **settings)]
     outcomes += extract(folder / "valid bits.wav", "loudness", **settings)
     return {Path(outcome.location).name: (outcome.status, outcome.warnings) for outcome in outcomes}
 
@@ -47,7 +47,7 @@ def test_unaffected_legacy_outputs_get_no_warning(tmp_path: Path) -> None:
     (tmp_path / "stills").mkdir()
     for k in range(3):
         PIL.Image.new("L", (8, 8), k).save(tmp_path / "stills" / f"{k}.png")
-    out = {"device": "cpu", "output_path": tmp_path / "out", "extraction_fps": 5, "source_fps": 25}
+    out = {"device": "cpu", "output": tmp_path / "out", "fps": 5, "source_fps": 25}
     for _ in extract([gap, tmp_path / "stills"], "colour", **out):
         pass
     for path in (tmp_path / "out" / "colour").glob("*.json"):  # as if an older release had written them
@@ -59,7 +59,7 @@ def test_unaffected_legacy_outputs_get_no_warning(tmp_path: Path) -> None:
 
 
 def test_defective_legacy_outputs_are_kept_and_reported_once(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
-    root, settings = folder / "out", {"device": "cpu", "output_path": folder / "out"}
+    root, settings = folder / "out", {"device": "cpu", "output": folder / "out"}
     first = rerun(folder, **settings)
     assert {status for status, _ in first.values()} == {"skipped"}
     assert {name for name, (_, warnings) in first.items() if warnings} == DEFECTS.keys()

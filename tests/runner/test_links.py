@@ -43,7 +43,7 @@ def link(path: str, target: str, content: int | None = None) -> None:
 
 
 def run(paths: Any = "v", **settings: Any) -> list[tuple[str, str]]:
-    outcomes = extract(paths, "colour", **{"output_path": "out", "device": "cpu", "recursive": True, **settings})
+    outcomes = extract(paths, "colour", **{"output": "out", "device": "cpu", "recursive": True, **settings})
     return [(outcome.status, outcome.change) for outcome in outcomes]
 
 
@@ -127,7 +127,7 @@ def test_legacy_output_and_a_new_one_are_one_video() -> None:
     link("v/a.avi", "blobs/1f", 1)
     run()
     record_targets()
-    list(extract("v", "quality", output_path="out", recursive=True))
+    list(extract("v", "quality", output="out", recursive=True))
     (video,) = open_index("out").videos
     assert (portable(os.path.relpath(video.path)), sorted(video.outputs)) == ("v/a.avi", ["colour", "quality"])
 

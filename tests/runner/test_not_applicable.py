@@ -30,7 +30,7 @@ def command(*args: object) -> Result:
 
 def test_inapplicable_feature_is_empty_and_not_a_failure(files: list[Path], tmp_path: Path) -> None:
     for _ in range(2):  # the second time, the others are skipped
-        outcomes = list(extract(files, BOTH, output_path=tmp_path / "out"))
+        outcomes = list(extract(files, BOTH, output=tmp_path / "out"))
         by_key = {(Path(entry.location).name, entry.feature): entry for entry in outcomes}
         for name, feature, width in (("talk.wav", "colour", 5), ("silent.mp4", "loudness", 1)):
             outcome = by_key.pop((name, feature))
@@ -44,7 +44,7 @@ def test_inapplicable_feature_is_empty_and_not_a_failure(files: list[Path], tmp_
     assert [(entry.videos, entry.done, entry.not_applicable, entry.left, entry.failed) for entry in states] == [
         (2, 1, 1, 0, {})
     ] * 2
-    assert not list(extract([], BOTH, output_path=tmp_path / "out", retry_failed=True))
+    assert not list(extract([], BOTH, output=tmp_path / "out", retry_failed=True))
 
 
 def test_command_succeeds_with_inapplicable_features(files: list[Path], tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test_undecodable_video_track_is_a_failure(tmp_path: Path) -> None:
 
 
 def test_viewer_does_not_list_inapplicable_features_as_pending(files: list[Path], tmp_path: Path) -> None:
-    list(extract(files, BOTH, output_path=tmp_path / "out"))
+    list(extract(files, BOTH, output=tmp_path / "out"))
     videos = FolderContents(tmp_path / "out").videos.values()
     assert [(video.unfinished, video.failures) for video in videos] == [({}, {})] * 2
 

@@ -55,7 +55,7 @@ def write_segments(videos: list[Path], bounds: list[list[str]]) -> str:
 
 
 def run(videos: list[Path], feature: str, **settings: Any) -> list[Any]:
-    return list(extract(videos, feature, output_path=videos[0].parent / "out", runtime="torch", **settings))
+    return list(extract(videos, feature, output=videos[0].parent / "out", runtime="torch", **settings))
 
 
 def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
@@ -176,7 +176,7 @@ def test_pooled_unit_vectors(videos: list[Path], monkeypatch: pytest.MonkeyPatch
     ("settings", "segments", "is_outdated"),
     [
         ({}, [], True),
-        ({"extraction_fps": 12.5}, [], True),
+        ({"fps": 12.5}, [], True),
         ({"keyframes": True, "max_gap_seconds": 0.1}, [], True),
         ({"min_change": 0.2}, [], False),
         ({"per": "shot"}, ["0,0.2", "0.2,0.4"], True),

@@ -52,7 +52,7 @@ def weights(tmp_path: Path) -> Path:
 
 
 def run(paths: Any, tmp_path: Path, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "trouble", output_path=tmp_path / "out", device="cpu", **settings))
+    return list(extract(paths, "trouble", output=tmp_path / "out", device="cpu", **settings))
 
 
 def statuses(outcomes: list[Outcome]) -> list[str]:
@@ -127,7 +127,7 @@ def test_finished_videos_are_skipped_without_loading_a_model(
 
 
 def change_settings(video: Path, weights: Path) -> dict[str, Any]:
-    return {"extraction_fps": 5}
+    return {"fps": 5}
 
 
 def change_weights(video: Path, weights: Path) -> dict[str, Any]:
@@ -311,7 +311,7 @@ def test_claimed_video_is_awaited_and_not_extracted_twice(
 def test_failure_in_a_concurrent_process_is_not_retried(videos: list[Path], tmp_path: Path) -> None:
     broken = tmp_path / "in" / "broken.mp4"
     broken.write_bytes(b"no video")
-    ours = extract([broken, videos[0]], "trouble", output_path=tmp_path / "out", device="cpu")
+    ours = extract([broken, videos[0]], "trouble", output=tmp_path / "out", device="cpu")
     (theirs,) = run(broken, tmp_path)
     write_video(broken, gray_frames(4))
     failed, done = ours
@@ -326,7 +326,7 @@ def test_failure_in_a_concurrent_process_is_not_retried(videos: list[Path], tmp_
 def test_video_with_the_same_name_does_not_release_the_first_claim(videos: list[Path], tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     other = write_video(tmp_path / "other" / "a.mp4", gray_frames(4))
-    ours = extract([videos[0], other], "trouble", output_path=tmp_path / "out", isolate=True, device="cpu")
+    ours = extract([videos[0], other], "trouble", output=tmp_path / "out", isolate=True, device="cpu")
     first = next(ours)
     assert [outcome.status for outcome in [first, *ours]] in (["done", "failed"], ["failed", "done"])
     (task, same_name) = iter_tasks(collect_videos([videos[0], other]), RunSettings(output_path=tmp_path / "out"))
@@ -340,7 +340,7 @@ def test_status_during_a_run(videos: list[Path], tmp_path: Path) -> None:
     out = tmp_path / "out"
     with pytest.raises(OutputError, match="no run of video-features has written here"):
         status(out)
-    outcomes = extract([*videos, tmp_path / "missing.mp4"], "trouble", output_path=out, device="cpu")
+    outcomes = extract([*videos, tmp_path / "missing.mp4"], "trouble", output=out, device="cpu")
     sink = FileSink(out, NUMPY)
     sidecars = (out / sink.record(name, Provenance("trouble", {}, {}, {})) for name in ("b", "c"))
     others = [ClaimManager(out, 60).claim([sidecar]) for sidecar in sidecars]
@@ -394,7 +394,7 @@ def test_status_lists_few_of_the_videos_in_progress(videos: list[Path], tmp_path
     sidecars = [out / "trouble" / f"{index}_trouble.json" for index in range(12)]
     with (
         closing(ClaimManager(out, 60)) as claims,
-        closing(extract([videos[0], *others], "trouble", output_path=out)) as run,
+        closing(extract([videos[0], *others], "trouble", output=out)) as run,
     ):
         assert all(claims.claim([sidecar]) for sidecar in sidecars)
         next(run)
@@ -430,7 +430,7 @@ def test_a_mistyped_file_counts_until_its_folder_is_extracted(videos: list[Path]
 def test_status_merges_runs_with_equal_settings_and_separates_features(videos: list[Path], tmp_path: Path) -> None:
     run(videos[:2], tmp_path)
     run(videos[2:], tmp_path)
-    list(extract(videos[0], "colour", output_path=tmp_path / "out", device="cpu"))
+    list(extract(videos[0], "colour", output=tmp_path / "out", device="cpu"))
     report = {state.feature: (state.videos, state.done) for state in status(tmp_path / "out")}
     assert report == {"trouble": (3, 3), "colour": (1, 1)}
 
@@ -480,7 +480,7 @@ def test_video_too_large_for_the_disk_fails_alone(
             raise_disk_full() if array.shape == (4, 3) and too_large and too_large.pop() else save(file, array)
         ),
     )
-    outcomes = extract(videos, "trouble", output_path=tmp_path / "out", device="cpu")
+    outcomes = extract(videos, "trouble", output=tmp_path / "out", device="cpu")
     first = next(outcomes)
     assert first.status == "failed" and first.error == "WriteError" and "No space left on device" in first.reason
     assert statuses(list(outcomes)) == ["done", "done"]

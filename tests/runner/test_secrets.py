@@ -118,7 +118,7 @@ def test_tracebacks_expose_no_secret(server: str, tmp_path: Path, caplog: pytest
 def test_legacy_metadata_with_full_urls_still_matches(server: str, tmp_path: Path) -> None:
     """Older releases stored full URLs, including their credentials, next to the outputs."""
     output, url = tmp_path / "out", f"{server}/good.mp4?{QUERY}"
-    settings = {"model_name": "tf_efficientnet_lite0", "device": "cpu", "extraction_fps": 5, "output_path": output}
+    settings = {"model": "tf_efficientnet_lite0", "device": "cpu", "fps": 5, "output": output}
     (done,) = extract(url, "timm", **settings)
     assert done.status == "done"
     host = redact_urls(server)
@@ -135,11 +135,11 @@ def test_legacy_metadata_with_full_urls_still_matches(server: str, tmp_path: Pat
 
 def test_python_api_exposes_no_secret(server: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     url = f"{server}/text.mp4?{QUERY}"
-    (failed,) = extract(url, "timm", model_name="tf_efficientnet_lite0", device="cpu")
-    (planned,) = plan(Video(url, 0, 1), "timm", model_name="tf_efficientnet_lite0")
+    (failed,) = extract(url, "timm", model="tf_efficientnet_lite0", device="cpu")
+    (planned,) = plan(Video(url, 0, 1), "timm", model="tf_efficientnet_lite0")
     assert failed.status == "failed"
     with pytest.raises(MediaError) as error:
-        load("timm", model_name="tf_efficientnet_lite0", device="cpu").extract(url)
+        load("timm", model="tf_efficientnet_lite0", device="cpu").extract(url)
     assert not SECRET.search(f"{failed} {planned} {error.value!r} {caplog.text}")
     assert failed.location == f"{redact_urls(server)}/text.mp4" and planned.location == f"{failed.location} [0-1 s]"
 
@@ -164,7 +164,7 @@ def test_usage_error_exposes_no_secret(
 @pytest.mark.slow
 def test_urls_that_differ_in_their_query_are_two_videos(server: str, tmp_path: Path) -> None:
     urls = [f"{server}/watch?v={k}&sig=S3CR3T" for k in (1, 2)]
-    settings = {"model_name": "tf_efficientnet_lite0", "device": "cpu", "output_path": tmp_path / "out"}
+    settings = {"model": "tf_efficientnet_lite0", "device": "cpu", "output": tmp_path / "out"}
     outcomes = list(extract([*urls, f"{urls[0]}#t=1"], "timm", **settings))
     assert [outcome.status for outcome in outcomes] == ["done", "failed"], "the third is the first"
     assert "(the URLs differ in their query or credentials); give each video an id" in outcomes[1].reason

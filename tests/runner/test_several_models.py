@@ -106,7 +106,7 @@ def test_saved_config_repeats_the_run(video: Path) -> None:
     for folder in ("output", "again"):
         for model, num_steps in zip(COLOR, (2, 4, 6), strict=True):
             check(load_features(folder, video="a", feature=model), model, num_steps)
-    (outcome,) = extract(video, "channel", model=BLUE, fps=3, output_path="output")
+    (outcome,) = extract(video, "channel", model=BLUE, fps=3, output="output")
     assert outcome.status == "skipped"
 
 
@@ -138,7 +138,7 @@ def test_template_and_recipe_name_both_models(video: Path) -> None:
 def test_single_model_keeps_the_released_keys(video: Path) -> None:
     (planned,) = plan(video, "navy")
     assert planned.frames == {"channel": NUM_FRAMES} and planned.frames["navy"] == NUM_FRAMES
-    both = align(extract(video, "navy,colour", output_path="output"), like="channel")
+    both = align(extract(video, "navy,colour", output="output"), like="channel")
     assert list(both.values) == ["navy", "colour"]
     np.testing.assert_array_equal(both.select("channel").embeddings, both.values["navy"])
     (config,) = Path("output/configs").glob("channel-colour-*.yaml")
@@ -147,7 +147,7 @@ def test_single_model_keeps_the_released_keys(video: Path) -> None:
 
 
 def test_align_uses_the_given_names(video: Path) -> None:
-    outcomes = list(extract(video, ["ruby", BLUE], output_path="output"))
+    outcomes = list(extract(video, ["ruby", BLUE], output="output"))
     assert list(align(outcomes, like="ruby").values) == ["ruby", BLUE]
     loaded = [pickle.loads(pickle.dumps(load(name))).extract(video) for name in ("ruby", "navy")]
     assert list(align(loaded, step_seconds=1).values) == ["ruby", "navy"]
@@ -165,7 +165,7 @@ def test_same_model_twice_is_refused(features: str, video: Path) -> None:
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_each_model_resumes_and_follows_a_moved_video(format: str, video: Path) -> None:
-    settings: dict[str, Any] = {"output_path": "output", "on_extraction": format}
+    settings: dict[str, Any] = {"output": "output", "format": format}
     list(extract(video, "navy", **settings))
     assert get_statuses(extract(video, "ruby,navy", **settings)) == [("ruby", "done"), ("navy", "skipped")]
     outcomes = list(extract(video.rename("b.mp4"), "ruby,navy", **settings))

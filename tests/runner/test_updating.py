@@ -90,7 +90,7 @@ def bytes_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 @pytest.fixture(params=DESTINATIONS)
 def destination(request: pytest.FixtureRequest) -> Iterator[dict[str, str]]:
     is_remote = "object storage" in request.param
-    yield {"output_path": "memory://updating/out" if is_remote else "out", "on_extraction": request.param.split()[0]}
+    yield {"output": "memory://updating/out" if is_remote else "out", "format": request.param.split()[0]}
     if is_remote:
         fsspec.filesystem("memory").rm("/updating", recursive=True)
 
@@ -119,7 +119,7 @@ def edit_in_place(path: Path, share: float) -> None:
 
 
 def run(paths: Any = "v", **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "colour", **{"output_path": "out", "device": "cpu", **settings}))
+    return list(extract(paths, "colour", **{"output": "out", "device": "cpu", **settings}))
 
 
 def summarize(outcomes: list[Outcome]) -> list[tuple[str, str]]:
@@ -165,7 +165,7 @@ def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: 
     assert summarize(outcomes) == [("skipped", "moved"), ("skipped", "moved"), ("done", "new"), ("done", "moved")]
     assert [to_content(outcome.features.embeddings[0]) for outcome in outcomes] == [2, 3, 3, 1]
     assert not embedded
-    folder = destination["output_path"]
+    folder = destination["output"]
     assert listed(folder) == {"w/b.avi": 2, "w/c.avi": 3, "w/copy.avi": 3, "w/holiday.avi": 1}
     assert sorted(features.name for features in iter_features(folder)) == ["b", "c", "copy", "holiday"]
     for old_name in ("a", "a.avi", "v/a.avi"):
@@ -187,9 +187,9 @@ def test_rows_of_a_table_get_the_new_path() -> None:
     import pyarrow.parquet
 
     write(v__a=1)
-    run(on_extraction="parquet")
+    run(format="parquet")
     Path("v").rename("w")
-    run("w", on_extraction="parquet")
+    run("w", format="parquet")
     (shard,) = Path("out/colour").glob("*.parquet")
     assert pyarrow.parquet.read_table(shard)["source"].to_pylist() == [os.path.realpath("w/a.avi")] * 2
 
@@ -214,14 +214,14 @@ def test_features_that_are_not_extracted_again_follow_a_rename(installed_familie
     write(v__a=1)
     run()
     Path("v/a.avi").rename("v/b.avi")
-    list(extract("v", "trouble", output_path="out", device="cpu", prune=True))
+    list(extract("v", "trouble", output="out", device="cpu", prune=True))
     (video,) = open_index("out").videos
     assert video.path == os.path.realpath("v/b.avi") and sorted(video.outputs) == ["colour", "trouble"]
 
 
 def test_name_means_the_video_that_has_it_now(installed_families: None) -> None:
     write(v__a=1, v__b=2)
-    list(extract("v", "colour,trouble", output_path="out", device="cpu"))
+    list(extract("v", "colour,trouble", output="out", device="cpu"))
     write(v__a=2, v__b=1)
     run(overwrite=True)
     for name in ("a", "v/a.avi"):
@@ -399,7 +399,7 @@ def test_metadata_names_the_file_that_was_decoded(step: str, monkeypatch: pytest
 def test_features_that_were_listed_are_not_paired_with_other_arrays(destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2)
     run(**destination)
-    index = open_index(destination["output_path"])
+    index = open_index(destination["output"])
     skipped = run(**destination)[0].features
     write(v__a=3)
     run(**destination, overwrite=True)
@@ -412,7 +412,7 @@ def test_features_that_were_listed_are_not_paired_with_other_arrays(destination:
 def test_features_that_were_listed_still_load_after_a_move(destination: dict[str, str]) -> None:
     write(v__a=1)
     run(**destination)
-    index = open_index(destination["output_path"])
+    index = open_index(destination["output"])
     Path("v").rename("w")
     run("w", **destination)
     assert to_content(index.load("a").embeddings[0]) == 1
@@ -421,11 +421,11 @@ def test_features_that_were_listed_still_load_after_a_move(destination: dict[str
 def test_no_copy_is_taken_from_a_shard_that_another_run_replaced() -> None:
     write(v__a=1, v__b=2, w__copy_a=1, w__copy_b=2)
     for path in ("v/a.avi", "v/b.avi"):
-        run(path, on_extraction="parquet")
+        run(path, format="parquet")
     copies = extract("w", "colour", output="out", format="parquet", device="cpu")
     next(copies)
     write(v__b=3)
-    run("v/b.avi", on_extraction="parquet", overwrite=True)
+    run("v/b.avi", format="parquet", overwrite=True)
     assert [to_content(outcome.features.embeddings[0]) for outcome in copies] == [2]
     assert_values_match_digests()
 
@@ -465,11 +465,11 @@ def test_concurrent_runs_do_not_choose_the_same_name() -> None:
 def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: list[int]) -> None:
     write(v__a=1)
     format = "parquet" if file == ".parquet" else "numpy"
-    run(on_extraction=format)
+    run(format=format)
     embedded.clear()
     with pytest.MonkeyPatch.context() as patch, suppress(OutputError):
         fail_to_read(patch, file, number)
-        (outcome,) = run(on_extraction=format, overwrite=True)
+        (outcome,) = run(format=format, overwrite=True)
         assert (outcome.status, outcome.fault) == ("failed", "storage") and os.strerror(number) in outcome.reason
     assert not embedded and listed() == {"v/a.avi": 1}
 
@@ -497,13 +497,13 @@ def test_forbidden_part_of_an_output_folder_is_a_warning(
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_finished_run_can_be_repeated_on_a_read_only_folder(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     write(v__a=1, v__b=2)
-    run(on_extraction=format)
+    run(format=format)
     Path("v").rename("w")
     make_read_only(monkeypatch, Path("out"))
-    assert summarize(run("w", on_extraction=format)) == [("skipped", "moved")] * 2
+    assert summarize(run("w", format=format)) == [("skipped", "moved")] * 2
     write(w__c=3)
     with pytest.raises(OutputError, match=r"cannot be written \(Read-only file system"):
-        run("w", on_extraction=format)
+        run("w", format=format)
 
 
 # Videos and outputs that move together
@@ -512,7 +512,7 @@ def test_finished_run_can_be_repeated_on_a_read_only_folder(format: str, monkeyp
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_copied_project_uses_its_own_videos(format: str) -> None:
     write(old__v__day1__a=1)
-    run("old/v", output_path="old/out", on_extraction=format, recursive=True)
+    run("old/v", output="old/out", format=format, recursive=True)
     shutil.copytree("old", "new", copy_function=shutil.copy)  # with new modification times
     assert listed("new/out") == listed("new/out/colour") == {"new/v/day1/a.avi": 1}
     assert not open_index("new/out").videos[0].is_changed
@@ -533,7 +533,7 @@ def test_outputs_from_windows_find_their_videos(is_legacy: bool) -> None:
 
 def test_other_file_beside_moved_outputs_is_not_the_video() -> None:
     write(old__v__a=1, new__v__a=2)
-    run("old/v", output_path="old/out")
+    run("old/v", output="old/out")
     Path("old/out").rename("new/out")
     assert listed("new/out") == {"old/v/a.avi": 1}
     shutil.rmtree("old")
@@ -607,7 +607,7 @@ def test_prune_removes_gone_videos_and_former_names(destination: dict[str, str])
     Path("v/a.avi").rename("v/z.avi")
     for path in ("v/b.avi", "v/sub/d.avi", "other/e.avi"):
         Path(path).unlink()
-    folder = destination["output_path"]
+    folder = destination["output"]
     run(**destination)
     assert len(listed(folder)) == 5 and load_features(folder, video="a").name == "a"
     run(**destination, prune=True)
@@ -624,20 +624,20 @@ def test_prune_can_empty_a_lance_dataset(installed_families: None) -> None:
     import lance
 
     write(v__a=1)
-    run(on_extraction="lance")
+    run(format="lance")
     Path("v/a.avi").unlink()
     write(v__b=2)
-    list(extract("v", "trouble", output_path="out", device="cpu", prune=True))
-    run(on_extraction="lance")
+    list(extract("v", "trouble", output="out", device="cpu", prune=True))
+    run(format="lance")
     assert lance.dataset("out/colour/colour.lance").to_table()["video"].to_pylist() == ["b", "b"]
 
 
 def test_prune_follows_a_project_that_has_moved() -> None:
     write(old__v__a=1, old__v__b=2)
-    run("old/v", output_path="old/out")
+    run("old/v", output="old/out")
     Path("old").rename("new")
     Path("new/v/b.avi").unlink()
-    run("new/v", output_path="new/out", prune=True)
+    run("new/v", output="new/out", prune=True)
     assert listed("new/out") == {"new/v/a.avi": 1}
 
 
@@ -666,7 +666,7 @@ def test_prune_keeps_an_unmounted_disk_from_which_one_video_was_taken() -> None:
 def test_time_ranges_and_other_formats_follow_a_rename_and_survive_pruning() -> None:
     write(v__a=1)
     run([Video("v/a.avi", 0, 0.04, "first"), Video("v/a.avi", 0.04, 0.08, "second"), "v/a.avi"])
-    run(on_extraction="parquet")
+    run(format="parquet")
     Path("v/a.avi").rename("v/b.avi")
     run(prune=True)
     assert sorted(features.name for features in iter_features("out")) == ["a", "b", "first", "second"]
@@ -679,7 +679,7 @@ def test_time_ranges_and_other_formats_follow_a_rename_and_survive_pruning() -> 
 def test_prune_keeps_what_the_run_cannot_judge(installed_families: None) -> None:
     write(v__a=1, v__b=2)
     write_file("v/c.mov", encode(3))
-    list(extract("v", "colour,trouble", output_path="out", device="cpu"))
+    list(extract("v", "colour,trouble", output="out", device="cpu"))
     shutil.copy("v/a.avi", "v/copy.avi")
     run()
     Path("v/a.avi").unlink()
@@ -724,7 +724,7 @@ def test_prune_looks_at_the_folder_as_it_is_after_the_extraction(change: str, de
     else:
         Path("v/a.avi").rename("v/holiday.avi")
     list(outcomes)
-    assert sorted(listed(destination["output_path"]).values()) == [1, 2]
+    assert sorted(listed(destination["output"]).values()) == [1, 2]
 
 
 @pytest.mark.parametrize(
@@ -775,11 +775,11 @@ def test_prune_keeps_the_time_ranges_of_a_video_that_was_renamed_out_of_sight() 
 def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(monkeypatch, labels=list("rgbhw"), build_model=lambda _: WithHead(Identity(), Identity()))
     write(v__a=1)
-    run(on_extraction=format, show_pred=True)
+    run(format=format, show_pred=True)
     Path("v/a.avi").rename("v/b.avi")
-    run(on_extraction=format, prune=True)
+    run(format=format, prune=True)
     assert load_features("out", video="a").predictions
-    run(on_extraction=format, prune=True, show_pred=True)
+    run(format=format, prune=True, show_pred=True)
     assert load_features("out", video="b").predictions and not open_index("out").former_outputs
 
 
@@ -787,11 +787,11 @@ def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkey
 def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
     """Windows could not remove it until the next garbage collection."""
     write(v__a=1)
-    run(on_extraction="parquet")
+    run(format="parquet")
     Path("v/a.avi").rename("v/b.avi")
     gc.disable()
     try:
-        run(on_extraction="parquet", prune=True)
+        run(format="parquet", prune=True)
         assert to_content(load_features("out", video="b").embeddings[0]) == 1
         open_files = list_open_files()
     finally:
@@ -805,7 +805,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
     format: str, setting: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(v__a=1, v__b=2)
-    run(on_extraction=format)
+    run(format=format)
     [shard] = Path("out/colour").glob("colour-00000-*")
     index = open_index("out")
     assert to_content(index.load(index.videos[0]).embeddings[0]) == 1
@@ -821,7 +821,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
 
     if sys.platform == "linux":
         monkeypatch.setattr(Path, "unlink", unlink_like_windows)
-    run(on_extraction=format, **{setting: True})
+    run(format=format, **{setting: True})
     assert not shard.exists()
     assert to_content(index.load(index.videos[1]).embeddings[0]) == 2
 
@@ -830,7 +830,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
 @pytest.mark.parametrize("format", ["parquet", "hdf5", "lance"])
 def test_a_shard_that_is_replaced_during_a_read_is_not_damaged(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     write(v__a=1, v__b=2)
-    run(on_extraction=format)
+    run(format=format)
     index = open_index("out")
     [_, video] = index.videos
     Path("v/a.avi").unlink()
@@ -839,7 +839,7 @@ def test_a_shard_that_is_replaced_during_a_read_is_not_damaged(format: str, monk
     def open_and_prune(*arguments: Any) -> Any:
         monkeypatch.setattr(dataset, "open_shard", open_shard)
         reader = open_shard(*arguments)
-        run(on_extraction=format, prune=True)
+        run(format=format, prune=True)
         return reader
 
     monkeypatch.setattr(dataset, "open_shard", open_and_prune)
@@ -853,9 +853,9 @@ def test_prune_fails_if_an_output_cannot_be_removed(
 ) -> None:
     write(v__a=1)
     if not shares_a_shard:
-        run(on_extraction=format)
+        run(format=format)
     write(v__b=2)
-    run(on_extraction=format)
+    run(format=format)
     Path("v/a.avi").unlink()
     unlink = Path.unlink
 
@@ -866,8 +866,8 @@ def test_prune_fails_if_an_output_cannot_be_removed(
 
     with monkeypatch.context() as patch, pytest.raises(WriteError, match="cannot be removed"):
         patch.setattr(Path, "unlink", unlink_unless_open)
-        run(on_extraction=format, prune=True)
-    run(on_extraction=format, prune=True)
+        run(format=format, prune=True)
+    run(format=format, prune=True)
     assert listed() == {"v/b.avi": 2}
     assert len(list(Path("out").rglob("*.parquet"))) == (1 if format == "parquet" else 0)
 
@@ -941,7 +941,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
 
     write(v__a=1, v__b=2)
     write_file("v/broken.avi", b"no video")
-    run(extraction_fps=25)
+    run(fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
     assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in portable(refused.output)
@@ -952,7 +952,7 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     write(v__a=1)
     run()
     Path("v/a.avi").rename("v/b.avi")
-    assert "extraction_fps was not set and is 5" in run(extraction_fps=5)[0].reason
+    assert "extraction_fps was not set and is 5" in run(fps=5)[0].reason
     assert summarize(run()) == [("done", "moved")]
 
 

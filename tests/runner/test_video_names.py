@@ -78,7 +78,7 @@ def test_deceptive_name_is_escaped_in_all_output(tmp_path: Path) -> None:
 
 def test_an_id_too_long_for_the_outputs_fails_before_any_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     video = Video(write_video(tmp_path / "a.mp4", gray_frames(2)), id="n" * 245)
-    settings = {"model_name": "tf_efficientnet_lite0", "device": "cpu", "output_path": tmp_path / "out"}
+    settings = {"model": "tf_efficientnet_lite0", "device": "cpu", "output": tmp_path / "out"}
     monkeypatch.setattr("video_features.inputs.videos.open_source", None)
     (failed,) = extract(video, "timm", **settings)
     # _end_timestamps_ms.npy has 22 bytes
@@ -96,7 +96,7 @@ def test_file_system_limits_are_respected(
 ) -> None:
     video = write_video(tmp_path / "abc.mp4", gray_frames(2))
     monkeypatch.setattr(NameLimits, "for_location", lambda root: limits)
-    (failed,) = extract(video, "timm", model_name="tf_efficientnet_lite0", device="cpu", output_path=tmp_path / "out")
+    (failed,) = extract(video, "timm", model="tf_efficientnet_lite0", device="cpu", output=tmp_path / "out")
     assert failed.status == "failed"
     assert re.search(f"the {what} long, and the file system allows", failed.reason)
 

@@ -76,7 +76,7 @@ def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorc
     image = torch.randn(1, 3, 64, 64)
 
     def check(*texts):
-        extractor = load("clip", model_name="custom", weights=tmp_path / "clip.pt", show_pred=True, pred_texts=texts)
+        extractor = load("clip", model="custom", weights=tmp_path / "clip.pt", show_pred=True, pred_texts=texts)
         with torch.no_grad():
             expected, _ = model.get_logits(image, open_clip.tokenize(list(texts)))
         np.testing.assert_allclose(extractor.streams[0].run(image.numpy())[1], expected, atol=1e-4)

@@ -36,7 +36,7 @@ from video_features.runtimes.thread_pools import plan_concurrency
 from video_features.storage.disk_cache import cache_folder, short_hash
 
 CPU = Placement(Device("cpu"))
-LITE0 = {"model_name": "tf_efficientnet_lite0"}
+LITE0 = {"model": "tf_efficientnet_lite0"}
 NEEDS_BF16 = pytest.mark.skipif("BF16" not in openvino.cpu_capabilities(), reason="this CPU has no bf16 instructions")
 
 
@@ -417,14 +417,14 @@ def test_mismatched_weights_fail_early_with_openvino(
     runtime: str, synthetic_checkpoint: Callable[[str, str], Path]
 ) -> None:
     with pytest.raises(WeightsError, match="resnet18"):
-        load("resnet", model_name="resnet50", weights=synthetic_checkpoint("resnet", "resnet18"))
+        load("resnet", model="resnet50", weights=synthetic_checkpoint("resnet", "resnet18"))
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_settings_are_part_of_the_cache_key(runtime: str, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     file = synthetic_checkpoint("raft", "raft")
     once, twice, again = (
-        load("raft", weights=file, num_flow_updates=updates, extraction_fps=fps).streams[0].run.runtime
+        load("raft", weights=file, num_flow_updates=updates, fps=fps).streams[0].run.runtime
         for updates, fps in ((1, None), (2, None), (1, 5))
     )
     folders = [made._cache._folder for made in (once, twice, again) if isinstance(made, OpenVinoRuntime)]
@@ -488,7 +488,7 @@ def textures(count: int) -> list[np.ndarray[tuple[int, ...], np.dtype[np.uint8]]
 def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, precision: str, tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", textures(2))
     outcomes = [
-        next(extract(video, "timm", **LITE0, precision=name, output_path=tmp_path / name, device="cpu"))
+        next(extract(video, "timm", **LITE0, precision=name, output=tmp_path / name, device="cpu"))
         for name in ("fp32", precision)
     ]
     exact, rounded = (outcome.features for outcome in outcomes)
@@ -500,7 +500,7 @@ def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, pr
         library = runtime if name != "fp16" else "torch"
         assert re.fullmatch(rf"{library} \S+ {name} on cpu", features.record["runtime"]["timm"])
     for then, now in (("fp32", precision), (precision, "fp32")):
-        settings = {**LITE0, "precision": now, "output_path": tmp_path / then, "device": "cpu"}
+        settings = {**LITE0, "precision": now, "output": tmp_path / then, "device": "cpu"}
         (outcome,) = extract(video, "timm", **settings)
         assert outcome.status == "failed" and f"(precision was {then} and is {now}" in outcome.reason
         (outcome,) = extract(video, "timm", **{**settings, "precision": then})
@@ -513,7 +513,7 @@ def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, pr
 def test_every_process_computes_in_bf16(runtime: str, tmp_path: Path) -> None:
     videos = [write_video(tmp_path / f"{name}.mp4", textures(2)) for name in "ab"]
     settings = {**LITE0, "runtime": "openvino", "precision": "bf16", "devices": ["cpu", "cpu"]}
-    outcomes = list(extract(videos, "timm", output_path=tmp_path / "out", **settings))
+    outcomes = list(extract(videos, "timm", output=tmp_path / "out", **settings))
     assert [outcome.status for outcome in outcomes] == ["done", "done"], [outcome.reason for outcome in outcomes]
     for outcome in outcomes:
         assert outcome.features is not None

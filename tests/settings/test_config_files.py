@@ -187,7 +187,7 @@ def test_a_file_that_cannot_be_written_is_a_warning(
     video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     written(tmp_path / "configs", "in the way")
-    (outcome,) = extract(video, "colour", output_path=tmp_path, device="cpu")
+    (outcome,) = extract(video, "colour", output=tmp_path, device="cpu")
     assert outcome.status == "done"
     assert "configs" in caplog.text and "the settings of this run are not saved" in caplog.text
 
@@ -197,7 +197,7 @@ def test_no_file_is_written_where_nothing_runs(video: Path, tmp_path: Path) -> N
     assert run("extract", "colour", video, *out, "--dry-run").exit_code == 0
     assert run("extract", "colour", video, *out, "--batch-size", "none at all").exit_code == 2
     assert run("extract", "colour", tmp_path / "none.txt", "--retry-failed", *out).exit_code == 2
-    list(extract([], "colour", output_path=tmp_path / "out", device="cpu"))
+    list(extract([], "colour", output=tmp_path / "out", device="cpu"))
     assert not (tmp_path / "out" / "configs").exists()
 
 
@@ -205,7 +205,7 @@ def test_no_file_is_written_where_nothing_runs(video: Path, tmp_path: Path) -> N
 def test_snapshot_in_object_storage_has_no_secrets(video: Path, s3: str) -> None:
     out = f"{s3}/test_configs"
     for _ in range(2):
-        list(extract(video, "colour", output_path=out, device="cpu"))
+        list(extract(video, "colour", output=out, device="cpu"))
     (name,) = (name for name in objects(out) if name.startswith("configs/"))
     assert re.fullmatch(r"configs/colour-[0-9a-f]{8}\.yaml", name)
 

@@ -55,6 +55,6 @@ def read_audio(path: Path | None, channels: int = 1, rate: int = 48_000) -> Any:
 def cut_one(
     source: Path | str, into: Path, start: float | None = None, end: float | None = None, **options: Any
 ) -> Path:
-    (clip,) = cut([SegmentRow(str(source), start, end)], into=into, progress=False, **options)
+    (clip,) = cut([SegmentRow(str(source), start, end)], output=into, progress=False, **options)
     assert clip.file is not None, clip.reason
     return clip.file

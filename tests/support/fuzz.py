@@ -105,7 +105,7 @@ def parse() -> argparse.Namespace:
 
 def warm_up(source: Path, work: Path) -> None:
     """Load all libraries, so that their memory and time count for no file."""
-    for outcome in extract(str(source), ["colour", "loudness"], device="cpu", output_path=work / "warm"):
+    for outcome in extract(str(source), ["colour", "loudness"], device="cpu", output=work / "warm"):
         assert outcome.status == "done", outcome.reason
 
 
@@ -151,7 +151,7 @@ class Fuzz:
         try:
             self._watch()
             paths = list(by_path)
-            for outcome in extract(paths, features, device="cpu", output_path=self._output_path, **settings):
+            for outcome in extract(paths, features, device="cpu", output=self._output_path, **settings):
                 self._watch()
                 self._last.write_text(f"{name}: {outcome.feature} of {outcome.location} has ended")
                 ended.append((outcome.location, outcome.feature))

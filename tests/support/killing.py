@@ -98,7 +98,7 @@ def _work(videos: list[Path], out: Path | str, format: str, environment: dict[st
 
     packer.MAX_SHARD_VIDEOS = packer.MAX_SHARD_VIDEOS = VIDEOS_PER_SHARD
     os.environ.update(environment)  # the fork server may have an older environment
-    for _ in extract(videos, "trouble", output_path=out, on_extraction=f"save_{format}", device="cpu"):
+    for _ in extract(videos, "trouble", output=out, format=f"save_{format}", device="cpu"):
         pass
 
 
@@ -197,7 +197,7 @@ def check(
     """
     from video_features import extract
 
-    again = extract(videos, "trouble", output_path=out, on_extraction=f"save_{format}", device="cpu")
+    again = extract(videos, "trouble", output=out, format=f"save_{format}", device="cpu")
     statuses = Counter(outcome.status for outcome in again)
     assert statuses == {"skipped": len(videos)}, statuses
     actual = _files(out)

@@ -33,9 +33,7 @@ def videos(count: int, start: int = 0) -> dict[str, npt.NDArray[np.uint8]]:
 
 def extracted(given: dict[str, Any], folder: Path | str, format: str, **settings: Any) -> dict[str, str]:
     """Extract the feature `colour`, and return {name: status}."""
-    outcomes = extract(
-        given, "colour", output_path=folder, on_extraction=f"save_{format}", source_fps=25, device="cpu", **settings
-    )
+    outcomes = extract(given, "colour", output=folder, format=f"save_{format}", source_fps=25, device="cpu", **settings)
     return {outcome.location: outcome.reason or outcome.status for outcome in outcomes}
 
 

@@ -498,7 +498,7 @@ def talk(dictation: None, tmp_path: Path) -> Path:
     words = ["Hello,", "world.", SILENCE, "你好", "世界。", *["Good", "bye!"] * 30, *MARKUP]
     frames = [np.full((32, 32, 3), 51, np.uint8)] * (25 * len(words) // 2)
     video = write_audio(tmp_path / "talk.mkv", dictate(words), pictures=frames)
-    outcomes = extract(video, "speech,quality", output_path=tmp_path / "out", device="cpu")
+    outcomes = extract(video, "speech,quality", output=tmp_path / "out", device="cpu")
     assert [outcome.status for outcome in outcomes] == ["done", "done"]
     (tmp_path / "labels.csv").write_text(
         f"path,start_seconds,end_seconds,label,confidence\n{video},0,2,walk,0.9\ntalk,1,3,{HOSTILE},0.5\n"

@@ -22,7 +22,7 @@ OUT = Path("project/out")
 
 
 def update(videos: Any = "project/videos", **settings: Any) -> None:
-    settings = {"output_path": OUT, "extraction_fps": 1, "recursive": True, "device": "cpu", **settings}
+    settings = {"output": OUT, "fps": 1, "recursive": True, "device": "cpu", **settings}
     assert not [outcome for outcome in extract(videos, "colour", **settings) if outcome.status == "failed"]
 
 
@@ -83,9 +83,9 @@ def test_an_ambiguous_name_in_a_table_is_refused() -> None:
         ViewerApi(FolderContents(OUT), ["labels.csv"])
 
 
-@pytest.mark.parametrize("settings", [{"recursive": False}, {"on_extraction": "save_parquet"}, {"extraction_fps": 2}])
+@pytest.mark.parametrize("settings", [{"recursive": False}, {"format": "save_parquet"}, {"fps": 2}])
 def test_another_output_of_a_video_repeats_no_hit(settings: dict[str, Any]) -> None:
-    update("project/videos/day1/red.mp4", output_path=OUT / "other", **settings)
+    update("project/videos/day1/red.mp4", output=OUT / "other", **settings)
     hits = search(OUT, like="red.mp4@1", top=100, merge=False)
     expected = [(name, second) for name in ("blue", "red") for second in range(4)]
     assert sorted((Path(hit.path).stem, hit.start_seconds) for hit in hits) == expected
@@ -93,7 +93,7 @@ def test_another_output_of_a_video_repeats_no_hit(settings: dict[str, Any]) -> N
 
 def test_overlapping_time_ranges_repeat_no_hit() -> None:
     path = "project/videos/day1/red.mp4"
-    update([Video(path, 0, 2), Video(path, 1, 3)], output_path="ranges", recursive=False)
+    update([Video(path, 0, 2), Video(path, 1, 3)], output="ranges", recursive=False)
     steps = search("ranges", like=f"{path}@1", top=100, merge=False)
     assert sorted((hit.start_seconds, hit.end_seconds) for hit in steps) == [(0, 1), (1, 2), (2, 3)]
     assert len(search("ranges", like=f"{path}@1")) == 1

@@ -133,13 +133,13 @@ KINDS = {
 def test_each_file_is_downloaded_once(kind: Kind, hub: Hub, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     video = kind.publish(hub, tmp_path)
     with caplog.at_level(logging.DEBUG, "video_features"):
-        (outcome,) = extract(video, kind.feature, model_name=kind.model_name, device="cpu")
+        (outcome,) = extract(video, kind.feature, model=kind.model_name, device="cpu")
     assert outcome.status == "done", outcome.reason
     downloaded = [request.rpartition("/")[2] for request in hub.asked() if request.startswith("GET")]
     assert len(downloaded) == len(set(downloaded))
     assert {name for name in hub.commits[COMMIT] if name.endswith(".safetensors")} <= set(downloaded)
     assert "not cached, so downloading from hf-hub:" in caplog.text and SIGNATURE not in caplog.text
-    (outcome,) = extract(video, kind.feature, model_name=kind.model_name, device="cpu")
+    (outcome,) = extract(video, kind.feature, model=kind.model_name, device="cpu")
     assert outcome.status == "done" and hub.asked() == []
 
 
@@ -195,10 +195,10 @@ def test_open_clip_model_with_files_in_another_repository(first: str, open_clip_
         result = CliRunner().invoke(cli, ["weights", "fetch", "clip", "--model", "Tiny/tag"])
         assert result.exit_code == 0, result.output
     else:
-        embed_text("clip", ["rain"], model_name="Tiny/tag")
+        embed_text("clip", ["rain"], model="Tiny/tag")
     hub.asked()
-    assert load("clip", model_name="Tiny/tag", pool="mean", device="cpu").streams
-    actual = embed_text("clip", ["a dog jumps"], model_name="Tiny/tag")
+    assert load("clip", model="Tiny/tag", pool="mean", device="cpu").streams
+    actual = embed_text("clip", ["a dog jumps"], model="Tiny/tag")
     np.testing.assert_allclose(actual, open_clip_model, atol=1e-5)
     assert hub.asked() == []
 

@@ -40,7 +40,7 @@ def test_non_finite_value_is_reported_with_its_key(tmp_path: Path, suffix: str, 
     (torch.save if suffix == ".pth" else safetensors.torch.save_file)(state, path)
     message = rf"diverged\{suffix}: NaN or infinity in 1 of {len(state)} tensors, first in layer2\.0\.conv1\.weight; "
     with pytest.raises(WeightsError, match=message):
-        load("resnet", model_name="resnet18", weights=path)
+        load("resnet", model="resnet18", weights=path)
 
 
 def test_timm_weights_under_other_names_are_checked(tmp_path: Path) -> None:
@@ -48,7 +48,7 @@ def test_timm_weights_under_other_names_are_checked(tmp_path: Path) -> None:
     state["norm.weight"][0] = float("nan")
     torch.save({"model": {f"module.{name}": tensor for name, tensor in state.items()}}, tmp_path / "authors.pth")
     with pytest.raises(WeightsError, match=r"authors\.pth: NaN or infinity in 1 of \d+ tensors, first in .*norm\."):
-        load("timm", model_name="vit_tiny_patch16_224", weights=tmp_path / "authors.pth")
+        load("timm", model="vit_tiny_patch16_224", weights=tmp_path / "authors.pth")
 
 
 @pytest.mark.parametrize("form", ["torchscript", "state dict"])
@@ -62,7 +62,7 @@ def test_clip_weights_of_every_form_are_checked(tmp_path: Path, form: str) -> No
     else:
         torch.save(state, path)
     with pytest.raises(WeightsError, match=r"inf\.pt: NaN or infinity in 1 of \d+ tensors, first in visual\.proj"):
-        load("clip", model_name="custom", weights=path)
+        load("clip", model="custom", weights=path)
 
 
 @pytest.mark.parametrize(
@@ -139,9 +139,9 @@ def test_error_names_the_type_of_a_non_regular_file(tmp_path: Path, make: Callab
     for feature, model in (("resnet", "resnet18"), ("clip", "custom")):
         expected = rf"^{model}: .*weights\.pth.*{message}|^{model}: {message}.*weights\.pth"
         with pytest.raises(WeightsError, match=expected):
-            load(feature, model_name=model, weights=path)
+            load(feature, model=model, weights=path)
         with pytest.raises(WeightsError, match=expected):
-            list(plan([], feature, model_name=model, weights=path))
+            list(plan([], feature, model=model, weights=path))
 
 
 def zipped(name: str) -> Callable[[Path], None]:

@@ -119,23 +119,23 @@ def test_revision_is_recorded_and_used_for_texts(hub: Hub, tmp_path: Path, monke
     video, out = write_video(tmp_path / "a.mp4", gray_frames(2)), tmp_path / "out"
     name = "org/net@refs/pr/4"
 
-    (outcome,) = extract(video, "hf_image", model_name=name, output_path=out)
+    (outcome,) = extract(video, "hf_image", model=name, output=out)
     assert outcome.status == "done", outcome.reason
     (saved,) = (out / "hf_image" / "org_net@refs_pr_4").glob("*.json")
     metadata = json.loads(saved.read_text())
     assert metadata["settings"]["model_name"] == name
     assert metadata["weights"]["hf_image"]["source"] == f"hf-hub:{name}"
     assert OLD in metadata["weights"]["hf_image"]["file"]
-    expected = load("hf_image", model_name=str(folder)).extract(video).values["hf_image"]
+    expected = load("hf_image", model=str(folder)).extract(video).values["hf_image"]
     np.testing.assert_array_equal(load_features(saved).values["hf_image"], expected)
-    texts = embed_text("hf_image", ["a dog"], model_name=metadata["settings"]["model_name"])
-    np.testing.assert_array_equal(texts, embed_text("hf_image", ["a dog"], model_name=str(folder)))
+    texts = embed_text("hf_image", ["a dog"], model=metadata["settings"]["model_name"])
+    np.testing.assert_array_equal(texts, embed_text("hf_image", ["a dog"], model=str(folder)))
 
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
-    (outcome,) = extract(video, "hf_image", model_name=name, output_path=out)
+    (outcome,) = extract(video, "hf_image", model=name, output=out)
     assert outcome.status == "skipped"
     with pytest.raises(WeightsError, match=r"config\.json of org/net@v1\.0 .* --model org/net@v1\.0`"):
-        load("hf_image", model_name="org/net@v1.0")
+        load("hf_image", model="org/net@v1.0")
 
 
 @pytest.mark.slow
@@ -149,7 +149,7 @@ def test_timm_model_from_a_repository(hub: Hub, tmp_path: Path, has_counters: bo
         model, tmp_path / "net", model_config={"label_names": ["cat", "dog", "eel"]}, safe_serialization=True
     )
     hub.commits[OLD] = files_in(tmp_path / "net")
-    extractor = load("timm", model_name="hf-hub:org/net@v1.0", show_pred=True, device="cpu")
+    extractor = load("timm", model="hf-hub:org/net@v1.0", show_pred=True, device="cpu")
     features = extractor.extract(FRAME[None], source_fps=1)
     transform = timm.data.create_transform(**timm.data.resolve_model_data_config(model))
     with torch.inference_mode():
@@ -157,4 +157,4 @@ def test_timm_model_from_a_repository(hub: Hub, tmp_path: Path, has_counters: bo
         np.testing.assert_allclose(features.values["timm"], model.forward_head(maps, pre_logits=True), atol=1e-5)
     assert list(extractor.streams[0].labels or ()) == ["cat", "dog", "eel"]
     with pytest.raises(WeightsError, match=r"config\.json describes no model of timm .* use hf_image"):
-        load("timm", model_name="hf-hub:org/net")
+        load("timm", model="hf-hub:org/net")

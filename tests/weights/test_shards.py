@@ -61,7 +61,7 @@ def test_tensors_of_all_shards_are_read(tmp_path: Path, as_safetensors: bool) ->
 def test_users_own_checkpoint_may_be_an_index(tmp_path: Path) -> None:
     state = synthetic_weights.state_dict("resnet", "resnet18")
     save_torch_state_dict(state, tmp_path, max_shard_size="20MB")
-    extractor = load("resnet", model_name="resnet18", weights=tmp_path / INDEX, device="cpu", runtime="torch")
+    extractor = load("resnet", model="resnet18", weights=tmp_path / INDEX, device="cpu", runtime="torch")
     assert extractor.streams[0].local_weights.path == tmp_path / INDEX
 
 

@@ -113,7 +113,7 @@ def test_one_of_many_static_videos_is_kept() -> None:
 
 
 def extract_statuses(videos: Any) -> list[str]:
-    return [outcome.status for outcome in extract(videos, "colour", output_path="out", on_extraction="save_numpy")]
+    return [outcome.status for outcome in extract(videos, "colour", output="out", format="save_numpy")]
 
 
 @pytest.fixture
@@ -142,12 +142,12 @@ def test_silence_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("plugins.loudness.loudness", lambda samples: np.float32([np.abs(samples).max() - 0.01]))
     write_audio(Path("a.wav"), 0 * tones(1))
     write_audio(Path("b.wav"), tones(2))
-    list(extract(["a.wav", "b.wav"], "loudness", output_path="out", on_extraction="save_numpy"))
+    list(extract(["a.wav", "b.wav"], "loudness", output="out", format="save_numpy"))
     assert find_duplicates("out").flat_rows == 10
 
 
 def test_black_clips_are_ignored(films: None, small_r21d: Path) -> None:
-    list(extract("films/black.mp4", "r21d", weights=small_r21d, output_path="out", on_extraction="save_numpy"))
+    list(extract("films/black.mp4", "r21d", weights=small_r21d, output="out", format="save_numpy"))
     assert find_duplicates("out").flat_rows == 1
 
 

@@ -161,9 +161,7 @@ def test_inception_score_uses_the_classifier_head() -> None:
     model = torchvision.models.resnet18().eval()
     torch.save(model.state_dict(), "own.pth")
     frames = np.random.default_rng(0).integers(0, 256, (6, 2, 2, 3), np.uint8)
-    done, _ = extract(
-        [frames, "gone.mp4"], "resnet", model_name="resnet18", weights="own.pth", source_fps=1, output_path="out"
-    )
+    done, _ = extract([frames, "gone.mp4"], "resnet", model="resnet18", weights="own.pth", source_fps=1, output="out")
     classes = model.fc(torch.tensor(done.features.values["resnet"])).double().softmax(dim=1)
     divergence = (classes * (classes / classes.mean(dim=0)).log()).sum(dim=1).mean().item()
     found = compare("out", metrics="inception_score")

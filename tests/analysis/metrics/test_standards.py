@@ -70,16 +70,16 @@ def test_embeddings_and_metrics_match_the_published_code(
     if recipe == "fvd":
         settings = {"weights": synthetic_checkpoint("videogpt", "i3d_pretrained_400")}
     elif recipe == "fvd-videomae":
-        settings = {"model_name": sets.SMALL_VIDEOMAE, "weights": sets.write_videomae(tmp_path / "ssv2.pth")}
+        settings = {"model": sets.SMALL_VIDEOMAE, "weights": sets.write_videomae(tmp_path / "ssv2.pth")}
     elif recipe == "fad-vggish":
         settings = {"weights": synthetic_checkpoint("vggish", "vggish")}
     else:
         pytest.importorskip("transformers")
-        settings = {"model_name": str(sets.write_clap(tmp_path / "clap"))}
+        settings = {"model": str(sets.write_clap(tmp_path / "clap"))}
 
     def run(sources: Any, side: str) -> None:
         outcomes = list(
-            extract(sources, recipe=recipe, output_path=tmp_path / side, source_fps=25, device="cpu", **settings)
+            extract(sources, recipe=recipe, output=tmp_path / side, source_fps=25, device="cpu", **settings)
         )
         assert {outcome.status for outcome in outcomes} == {"done"}, outcomes
 
@@ -113,7 +113,7 @@ def test_embeddings_and_metrics_match_the_published_code(
         (16, {"step_size": 64}, [16]),
         (40, {"first_clip": True, "step_size": 1}, [16]),
         (40, {"first_clip": True, "step_size": 1, "tail": "cycle"}, [16]),
-        (40, {"first_clip": True, "extraction_fps": 75, "tail": "pad"}, [16 / 3]),
+        (40, {"first_clip": True, "fps": 75, "tail": "pad"}, [16 / 3]),
     ],
 )
 def test_i3d_windows_of_the_rgb_stream_alone(

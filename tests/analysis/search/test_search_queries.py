@@ -46,8 +46,8 @@ def save_siglip(folder: Path, bias: float) -> Any:
 
 
 def index(folder: Path, checkpoint: str, output: str) -> None:
-    settings = {"model_name": str(folder / checkpoint), "extraction_fps": 1, "device": "cpu", "runtime": "torch"}
-    outcomes = extract(folder / "videos", "hf_image", output_path=folder / output, **settings)
+    settings = {"model": str(folder / checkpoint), "fps": 1, "device": "cpu", "runtime": "torch"}
+    outcomes = extract(folder / "videos", "hf_image", output=folder / output, **settings)
     assert [outcome.status for outcome in outcomes] == ["done", "done"]
 
 
@@ -121,7 +121,7 @@ def test_images_and_moments_find_their_color(model: tuple[Path, Any]) -> None:
 def index_image(model: tuple[Path, Any], image: Image.Image, **settings: Any) -> None:
     image.save("wanted.png")
     (outcome,) = extract(
-        "wanted.png", "hf_image", model_name=str(model[0] / "tiny"), output_path="stills", runtime="torch", **settings
+        "wanted.png", "hf_image", model=str(model[0] / "tiny"), output="stills", runtime="torch", **settings
     )
     assert outcome.status == "done"
 
@@ -181,7 +181,7 @@ def test_text_beyond_the_context_is_reported(
 ) -> None:
     """The model reads 20 tokens, two of which mark the start and the end."""
     pytest.importorskip(runtime)
-    settings: dict[str, Any] = {"model_name": str(model[0] / "tiny"), "runtime": runtime, "device": "cpu"}
+    settings: dict[str, Any] = {"model": str(model[0] / "tiny"), "runtime": runtime, "device": "cpu"}
     embed_text("hf_image", "dog " * 18, **settings)
     assert "truncated" not in caplog.text
     embed_text("hf_image", ["rain", "dog " * 19], **settings)

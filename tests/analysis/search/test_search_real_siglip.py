@@ -56,9 +56,9 @@ def index(tmp_path_factory: pytest.TempPathFactory) -> Path:
             write_video(
                 videos / f"{name}.mp4", [frame.to_ndarray(width=320, height=224, format="rgb24") for frame in frames]
             )
-    settings = {"model_name": "google/siglip-base-patch16-224", "device": "cpu", "runtime": "torch"}
+    settings = {"model": "google/siglip-base-patch16-224", "device": "cpu", "runtime": "torch"}
     try:
-        outcomes = list(extract(videos, "hf_image", extraction_fps=1, output_path=out, **settings))
+        outcomes = list(extract(videos, "hf_image", fps=1, output=out, **settings))
     except WeightsError as error:
         if "could not be downloaded" not in str(error):
             raise

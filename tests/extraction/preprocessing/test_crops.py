@@ -60,7 +60,7 @@ def test_each_crop_is_a_separate_input_to_the_same_model(synthetic_checkpoint: C
         crops = [transforms.Compose(steps)(PIL.Image.fromarray(frame)) for frame in frames]
         expected = np.stack([model.eval()(torch.stack([floats(crop) for crop in each])).numpy() for each in crops])
     weights = synthetic_checkpoint("resnet", "resnet18")
-    found = load("resnet", model_name="resnet18", weights=weights, crops=10, batch_size=4).extract(frames, source_fps=1)
+    found = load("resnet", model="resnet18", weights=weights, crops=10, batch_size=4).extract(frames, source_fps=1)
     assert found.values["resnet"].shape == (2, 10, 512) and found.start_seconds.tolist() == [0, 1]
     assert np.abs(found.values["resnet"] - expected).max() < 1e-4 * np.abs(expected).max()
 

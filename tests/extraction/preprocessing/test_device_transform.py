@@ -221,7 +221,7 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     settings: dict[str, Any] = {
-        "resnet": {"model_name": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
+        "resnet": {"model": "resnet18", "weights": synthetic_checkpoint("resnet", "resnet18")},
         "r21d": {"weights": small_r21d, "stack_size": 4},
         "raft": {"weights": synthetic_checkpoint("raft", "raft"), "side_size": 128, "num_flow_updates": 1},
     }[feature]

@@ -106,7 +106,7 @@ def test_all_ways_agree_and_select_no_frame_from_outside(
     wanted = [list(range(first, stop)) for first, stop in pairwise([0, *cuts, COUNT])]
     ranges = list(pairwise(map(random_notation(rng, video), [0, *cuts, COUNT])))
     table = write_table(tmp_path / "ranges.csv", video.path, ranges)
-    extracted(video.path, segments="shots", output_path=tmp_path / "out", **video.settings)
+    extracted(video.path, segments="shots", output=tmp_path / "out", **video.settings)
     shots_csv = next(convert(tmp_path / "out", "csv", tmp_path / "lists")).files[0]
 
     as_videos = [[Video(video.path, *times) for times in ranges], read_list(table), read_list(shots_csv)]
@@ -127,7 +127,7 @@ def test_all_ways_agree_and_select_no_frame_from_outside(
     for found in next_ways():
         assert found == wanted
     rate = float(video.fps) * rng.choice([0.01, 0.04, 0.1, 0.3, 0.5, 1, 1.2, 3])
-    for found in next_ways(extraction_fps=min(rate, 1000)):
+    for found in next_ways(fps=min(rate, 1000)):
         for selected, inside in zip(found, wanted, strict=True):
             assert selected and set(selected) <= set(inside) and selected == sorted(selected)
     total = rng.choice([1, 2, 5, 16])
@@ -157,9 +157,9 @@ def test_range_keeps_the_grid_of_the_full_video(
     video: Path, start: float, end: float | None, frames: list[int], times: list[float]
 ) -> None:
     part = Video(video, start, end)
-    features = load("colour", extraction_fps=1).extract(part)
+    features = load("colour", fps=1).extract(part)
     assert indices(features) == frames and features.start_seconds == pytest.approx(times)
-    assert next(plan(part, "colour", extraction_fps=1)).shapes == {"colour": features.shapes}
+    assert next(plan(part, "colour", fps=1)).shapes == {"colour": features.shapes}
 
 
 def test_a_loaded_extractor_takes_one_time_range(video: Path) -> None:
@@ -190,7 +190,7 @@ def test_rounded_times_at_the_rate_of_the_video(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", numbered(40), fps=FILM)
     table = write_table(tmp_path / "scenes.csv", video, [(1.168, 1.335)])
     for videos, settings in ((read_list(table), {}), (video, {"segments": table})):
-        assert indices(*extracted(videos, extraction_fps=23.976, **settings)) == [28, 29, 30, 31]
+        assert indices(*extracted(videos, fps=23.976, **settings)) == [28, 29, 30, 31]
 
 
 def test_range_has_only_the_segments_that_overlap_it(video: Path) -> None:
@@ -206,7 +206,7 @@ def test_a_slide_belongs_to_every_range_that_shows_it(tmp_path: Path) -> None:
     for videos, settings in ((read_list(table), {}), (video, {"segments": table})):
         (features,) = extracted(videos, **settings)
         assert indices(features) == [0, 1] and features.start_seconds.tolist() == [7, 10]
-        assert indices(*extracted(videos, extraction_fps=1, **settings)) == [0, 0, 0, 1, 1, 1]
+        assert indices(*extracted(videos, fps=1, **settings)) == [0, 0, 0, 1, 1, 1]
 
 
 def test_extraction_total_after_a_gap(tmp_path: Path) -> None:
@@ -226,14 +226,14 @@ def as_legacy(root: Path) -> None:
 @pytest.mark.parametrize(
     ("times", "settings", "is_segment", "is_affected"),
     [
-        ((0.9, 1.08), {"extraction_fps": 1}, False, True),  # had frame 37
-        ((0.9, 1.6), {"extraction_fps": 1}, False, False),
-        ((0.9, 1.08), {"extraction_fps": 1}, True, False),
+        ((0.9, 1.08), {"fps": 1}, False, True),  # had frame 37
+        ((0.9, 1.6), {"fps": 1}, False, False),
+        ((0.9, 1.08), {"fps": 1}, True, False),
         ((1.0003, 2), {}, False, True),  # lacked frame 25
         ((1.0003, 2), {}, True, True),
         ((1.01, 2), {}, False, False),
         ((1.01, 2), {}, True, False),
-        ((1.01, 2), {"extraction_fps": 30}, True, False),
+        ((1.01, 2), {"fps": 30}, True, False),
         ((1, 2), {"extraction_total": 4}, False, False),
         ((1, 2.0003), {}, False, True),  # had frame 50
         ((1, 2.0003), {"window": 8}, False, False),  # which lay in no window
@@ -242,7 +242,7 @@ def as_legacy(root: Path) -> None:
 def test_only_stored_outputs_with_wrong_frames_are_reported_and_replaced(
     video: Path, times: Any, settings: Any, is_segment: bool, is_affected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    settings = {**settings, "output_path": video.parent / "out"}
+    settings = {**settings, "output": video.parent / "out"}
     if size := settings.pop("window", None):
         colour.change_stream(monkeypatch, window=Window(size, size), collate=lambda items: items[-1])
     given = Video(video) if is_segment else Video(video, *times)

@@ -35,7 +35,7 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 @pytest.fixture
 def outputs(tmp_path: Path) -> Path:
     videos = {f"v{k}": np.full((k + 1, 4, 6, 3), k, np.uint8) for k in range(3)}
-    settings = {"output_path": tmp_path / "out", "on_extraction": "save_parquet", "source_fps": 25, "device": "cpu"}
+    settings = {"output": tmp_path / "out", "format": "save_parquet", "source_fps": 25, "device": "cpu"}
     assert {outcome.status for outcome in extract(videos, "colour", **settings)} == {"done"}
     return tmp_path / "out"
 
@@ -61,7 +61,7 @@ def test_card_describes_the_features_and_how_to_load_them(outputs: Path) -> None
 def write_model_outputs(folder: Path, model: str, rows: tuple[int, ...] = (5,), name: str = "v") -> Path:
     """Write outputs of two videos in `.npy` files, for a model with this name and embedding shape."""
     given = {f"{name}{k}": np.full((k, 4, 6, 3), k, np.uint8) for k in (1, 2)}
-    settings = {"output_path": folder, "on_extraction": "save_numpy", "source_fps": 25, "device": "cpu"}
+    settings = {"output": folder, "format": "save_numpy", "source_fps": 25, "device": "cpu"}
     assert {outcome.status for outcome in extract(given, "colour", **settings)} == {"done"}
     for k, path in enumerate(sorted(folder.glob("colour/*.json")), 1):
         record = json.loads(path.read_text())

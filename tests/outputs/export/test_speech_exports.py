@@ -37,7 +37,7 @@ Déjà vu?
 
 def transcribe(folder: Path, words: list[str], name: str = "talk.v2", into: str = "index", **settings: Any) -> Path:
     video = write_dictation(folder / f"{name}.wav", words)
-    (outcome,) = extract(video, "speech", output_path=folder / into, device="cpu", **settings)
+    (outcome,) = extract(video, "speech", output=folder / into, device="cpu", **settings)
     assert outcome.status == "done"
     return video
 
@@ -77,7 +77,7 @@ def test_other_subtitles_are_kept_unless_overwritten(tmp_path: Path) -> None:
 @pytest.mark.parametrize("format", ["csv", "json", "parquet"])
 def test_sentences_and_words_are_segment_tables(format: str, tmp_path: Path) -> None:
     video = transcribe(tmp_path, SPOKEN)
-    transcribe(tmp_path, SPOKEN, on_extraction="safetensors")  # a second copy adds no rows
+    transcribe(tmp_path, SPOKEN, format="safetensors")  # a second copy adds no rows
     transcribe(tmp_path, [SILENCE], "silent")
     for per in ("sentence", "word") if format == "parquet" else [None]:
         assert {outcome.status for outcome in convert(tmp_path / "index", format, tmp_path, per=per)} == {"done"}
@@ -107,7 +107,7 @@ def test_impossible_exports_are_refused(tmp_path: Path) -> None:
         convert(tmp_path / "runs", "edl", tmp_path)
     with pytest.raises(SettingsError, match="hdf5 cannot hold"):
         convert(tmp_path / "runs", "hdf5", tmp_path, per="word")
-    list(extract(video, "loudness", output_path=tmp_path / "other", device="cpu"))
+    list(extract(video, "loudness", output=tmp_path / "other", device="cpu"))
     with pytest.raises(SettingsError, match="extract speech"):
         convert(tmp_path / "other", "srt", tmp_path)
     transcribe(tmp_path, SPOKEN, into="runs/second", dtype="float16")

@@ -39,7 +39,7 @@ def test_workers_killed_at_random_moments_lose_nothing_and_do_nothing_twice(
     videos = killing.make_videos(tmp_path / "videos", count)
     baseline, trace = tmp_path / "undisturbed", tmp_path / "trace.txt"
     out = tmp_path / "out" if place == "folder" else f"{request.getfixturevalue('s3')}/{tmp_path.name}"
-    assert {outcome.status for outcome in extract(videos, "trouble", output_path=baseline, device="cpu")} == {"done"}
+    assert {outcome.status for outcome in extract(videos, "trouble", output=baseline, device="cpu")} == {"done"}
     killing.start_preloaded_server()  # before the variables below, which must not outlive this test
     monkeypatch.setenv("TROUBLE_SECONDS", str(killing.SECONDS_PER_FRAME))
     monkeypatch.setenv("TROUBLE_TRACE", str(trace))

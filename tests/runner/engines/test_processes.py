@@ -78,9 +78,7 @@ def test_video_that_crashes_or_hangs_its_worker_fails_alone(
     videos: dict[str, Path], families: None, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     paths = [videos["crashes"], videos["a"], videos["hangs"], videos["b"]]
-    ended = by_name(
-        list(extract(paths, "trouble", output_path=tmp_path / "out", devices="cpu,cpu", stall_limit_seconds=10))
-    )
+    ended = by_name(list(extract(paths, "trouble", output=tmp_path / "out", devices="cpu,cpu", stall_limit_seconds=10)))
     assert {name: outcome.status for name, outcome in ended.items()} == {
         "crashes": "failed",
         "a": "done",
@@ -100,7 +98,7 @@ def test_features_are_the_same_from_a_process_with_and_without_files(
     videos: dict[str, Path], families: None, tmp_path: Path
 ) -> None:
     expected = load("trouble", device="cpu").extract(videos["a"])
-    (saved,) = extract(videos["a"], "trouble", output_path=tmp_path / "out", device="cpu", isolate=True)
+    (saved,) = extract(videos["a"], "trouble", output=tmp_path / "out", device="cpu", isolate=True)
     (in_memory,) = extract(videos["a"], "trouble", device="cpu", isolate=True)
     for outcome in (saved, in_memory):
         assert outcome.features is not None and outcome.status == "done"
@@ -111,11 +109,11 @@ def test_features_are_the_same_from_a_process_with_and_without_files(
 
 def test_large_embeddings_are_returned_from_a_process(videos: dict[str, Path], tmp_path: Path) -> None:
     """Large arrays are loaded lazily from the output files, so the process only sends a loader."""
-    model = {"model_name": "tf_efficientnet_lite0", "pool": "tokens", "layer": 3, "runtime": "torch"}
+    model = {"model": "tf_efficientnet_lite0", "pool": "tokens", "layer": 3, "runtime": "torch"}
     paths = [videos["a"], videos["b"]]
     expected = [outcome.features for outcome in extract(paths, "timm", device="cpu", **model)]
     require("h5py")
-    run = {"device": "cpu", "isolate": True, "output_path": tmp_path, "on_extraction": "save_hdf5"}
+    run = {"device": "cpu", "isolate": True, "output": tmp_path, "format": "save_hdf5"}
     outcomes = list(extract(paths, "timm", **run, **model))
     for outcome, features in zip(outcomes, expected, strict=True):
         assert outcome.features is not None and features is not None, outcome.reason
@@ -188,7 +186,7 @@ def test_signal_reports_remaining_videos_and_leaves_no_files(
     assert process.returncode == 130, stderr
     assert "interrupted: 0 done, 0 skipped, 0 failed, 2 of 2 left; no file is half-written" in stderr
     assert "Traceback" not in stderr and not leftovers(out) and not list(out.glob("trouble/*"))
-    again = extract([videos["a"], videos["b"]], "trouble", output_path=out, device="cpu")
+    again = extract([videos["a"], videos["b"]], "trouble", output=out, device="cpu")
     assert [outcome.status for outcome in again] == ["done", "done"]
 
 
@@ -226,7 +224,7 @@ def test_killed_command_leaves_no_worker_and_its_claim_is_taken_over(
     process.wait()
     assert len(list((out / ".video_features" / "claims").glob("*.claim"))) == 1
     wait_for(lambda: not reader.exists())
-    (again,) = extract(videos["a"], "trouble", output_path=out, device="cpu")
+    (again,) = extract(videos["a"], "trouble", output=out, device="cpu")
     assert again.status == "done" and not leftovers(out)
 
 

@@ -150,7 +150,7 @@ def expected(videos: list[Path], environment: dict[str, str]) -> dict[str, Any]:
 
 def run(paths: Any, out: Any, cluster: Cluster, **settings: Any) -> Iterator[Outcome]:
     settings = {"device": "cpu", "address": cluster.address, "cpus_per_worker": 1, **settings}
-    return extract(paths, "trouble", output_path=out, engine="ray", **settings)
+    return extract(paths, "trouble", output=out, engine="ray", **settings)
 
 
 def check(outcomes: list[Outcome], expected: dict[str, Any]) -> None:
@@ -254,7 +254,7 @@ def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
     frames = [np.full((16, 16, 3), (200, 120, 40), np.uint8)] * 5
     video = write_video(tmp_path / "a.avi", frames, codec="rawvideo", pix_fmt="bgr24")
     settings: dict[str, Any] = {"engine": "ray", "address": cluster.address, "workers": 1, "runtime": "torch"}
-    outcomes = extract(video, "red_1,Org/blue-1.5", output_path=tmp_path / "out", **settings)
+    outcomes = extract(video, "red_1,Org/blue-1.5", output=tmp_path / "out", **settings)
     means = {one.extractor_name: one.features.embeddings.mean() for one in outcomes if one.features}
     assert means == {"red_1": 200, "Org/blue-1.5": 40}
 
@@ -472,7 +472,7 @@ def test_an_interrupted_command_leaves_nothing_half_written(
     assert "interrupted: " in stderr and "an unknown number left; no file is half-written" in stderr
     assert not list(tmp_path.rglob("*.tmp"))
     monkeypatch.setenv("TROUBLE_SECONDS", "0")
-    results = list(extract(videos, "trouble", output_path=tmp_path / "out", device="cpu"))
+    results = list(extract(videos, "trouble", output=tmp_path / "out", device="cpu"))
     assert len(results) == len(videos) and {outcome.status for outcome in results} == {"done", "skipped"}
 
 
@@ -480,12 +480,12 @@ def test_invalid_settings_are_rejected(videos: list[Path], tmp_path: Path, s3: s
     out = tmp_path / "out"
     refused: list[tuple[dict[str, Any], str]] = [
         ({"engine": "ray"}, 'engine="ray" needs an output_path'),
-        ({"engine": "ray", "output_path": out, "devices": "cpu,cpu"}, "devices applies to this machine only"),
-        ({"output_path": out, "workers": 2, "address": "auto"}, "address and workers can only be given with engine"),
+        ({"engine": "ray", "output": out, "devices": "cpu,cpu"}, "devices applies to this machine only"),
+        ({"output": out, "workers": 2, "address": "auto"}, "address and workers can only be given with engine"),
         ({"engine": "rey"}, "unknown engine 'rey': did you mean ray"),
-        ({"engine": "ray", "output_path": out, "gpus_per_worker": -1}, "gpus_per_worker must be at least 0"),
+        ({"engine": "ray", "output": out, "gpus_per_worker": -1}, "gpus_per_worker must be at least 0"),
         (
-            {"engine": "ray", "output_path": out, "gpus_per_worker": 1.5},
+            {"engine": "ray", "output": out, "gpus_per_worker": 1.5},
             "must be a whole number if greater than 1",
         ),
     ]
@@ -502,7 +502,7 @@ def test_a_dry_run_needs_no_output_path(videos: list[Path], environment: dict[st
 def test_arrays_are_rejected(environment: dict[str, str], tmp_path: Path) -> None:
     array = np.zeros((4, 16, 16, 3), np.uint8)
     with pytest.raises(SettingsError, match='array: engine="ray" takes paths and URLs, not arrays'):
-        list(extract(array, "trouble", engine="ray", output_path=tmp_path / "out", source_fps=25))
+        list(extract(array, "trouble", engine="ray", output=tmp_path / "out", source_fps=25))
 
 
 def test_ray_needs_its_extra(videos: list[Path], environment: Any, tmp_path: Path, monkeypatch: Any) -> None:
@@ -515,7 +515,7 @@ def test_ray_needs_its_extra(videos: list[Path], environment: Any, tmp_path: Pat
 
     monkeypatch.setattr(builtins, "__import__", without_ray)
     with pytest.raises(SettingsError, match=r'engine="ray" needs an extra: pip install "video_features\[ray\]"'):
-        list(extract(videos, "trouble", engine="ray", output_path=tmp_path / "out", device="cpu"))
+        list(extract(videos, "trouble", engine="ray", output=tmp_path / "out", device="cpu"))
 
 
 def node(**resources: float) -> dict[str, Any]:
@@ -548,9 +548,9 @@ def test_worker_resources_and_slots(
 def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     folder = download_whisper_tiny()  # a folder, because the workers' home has no Hub cache
     recording = Recording().say("conf-getpin")
-    settings = {"model_name": str(folder), "runtime": "torch", "address": cluster.address, "cpus_per_worker": 1}
+    settings = {"model": str(folder), "runtime": "torch", "address": cluster.address, "cpus_per_worker": 1}
     video, out = recording.write(tmp_path / "a.wav"), tmp_path / "out"
-    (outcome,) = extract(video, "speech", output_path=out, engine="ray", device="cpu", **settings)
+    (outcome,) = extract(video, "speech", output=out, engine="ray", device="cpu", **settings)
     assert outcome.status == "done", outcome.reason
     assert split_words(" ".join(load_features(out).texts)) == recording.words
 

@@ -53,7 +53,7 @@ def run_recipe(tmp_path: Path) -> Callable[..., Path]:
         **settings: Any,
     ) -> Path:
         video = Video(path or packaged_video(name), end_seconds=seconds, id=name)
-        outcomes = list(extract(video, feature, recipe=recipe, output_path=tmp_path, device="cpu", **settings))
+        outcomes = list(extract(video, feature, recipe=recipe, output=tmp_path, device="cpu", **settings))
         assert [outcome.status for outcome in outcomes] == ["done"] * len(outcomes), outcomes
         return tmp_path / recipe
 
@@ -145,7 +145,7 @@ def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint
     name = "bikes"
     small = "vit_small_patch16_224"
     weights = synthetic_checkpoint("videomae_v2", small)
-    folder = run_recipe("openTAD-videomae", name, CASES["openTAD-videomae"][name], model_name=small, weights=weights)
+    folder = run_recipe("openTAD-videomae", name, CASES["openTAD-videomae"][name], model=small, weights=weights)
     features = np.load(folder / f"{name}.npy")  # as for I3D
     assert features.ndim == 2 and features.dtype == np.float32
     assert errors(features, f"openTAD-videomae/{name}/videomae_v2").max() < 1e-4
@@ -176,7 +176,7 @@ def test_xdviolence(run_recipe: Callable[..., Path], synthetic_checkpoint: Stand
     assert [crop.shape for crop in crops] == [(2, 1024)] * 5 and audio.shape == (1, 128)
     assert {array.dtype for array in (*crops, audio)} == {np.dtype(np.float32)}
     assert np.concatenate([crops[0][:-1], audio], axis=1).shape == (1, 1152)
-    centre = load("i3d", streams="rgb", weights=rgb, device="cpu", extraction_fps=24, stack_size=16, step_size=16)
+    centre = load("i3d", streams="rgb", weights=rgb, device="cpu", fps=24, stack_size=16, step_size=16)
     alone = centre.extract(packaged_video("bigbuckbunny"), end_seconds=0.8).values["rgb"]
     assert np.abs(crops[0][:1] - alone).max() < 1e-4 * np.abs(alone).max()  # "_0.npy is the center"
 
@@ -208,7 +208,7 @@ def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: p
     name = "bikes"
     torch.save(small_clip(), tmp_path / "clip.pth")
     monkeypatch.setattr(synchformer.Synchformer, "build_model", lambda self, path: WithHead(Thumbnails(), head=None))
-    clip = {"model_name": "custom", "weights": tmp_path / "clip.pth"}
+    clip = {"model": "custom", "weights": tmp_path / "clip.pth"}
     synchformer_ = {"weights": tmp_path / "clip.pth"}
     folder = run_recipe("mmaudio", name, path=eight_seconds(name, tmp_path), clip=clip, synchformer=synchformer_)
     # the end of extract_video_training_latents.py, and the lengths that extracted_vgg.py checks

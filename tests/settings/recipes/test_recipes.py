@@ -72,7 +72,7 @@ def test_recipe_has_valid_settings_and_a_source(name: str) -> None:
 def test_the_files_of_a_recipe_are_written_beside_the_outputs(recipe: Path, video: Path, tmp_path: Path) -> None:
     outputs, folder = tmp_path / "out", tmp_path / "out" / "mine"
     (planned,) = plan(video, recipe=recipe)
-    (outcome,) = extract(video, recipe=recipe, output_path=outputs)
+    (outcome,) = extract(video, recipe=recipe, output=outputs)
     assert outcome.features is not None and outcome.features.values["timm"].shape == (3, 5, 1280)
     values = outcome.features.values["timm"]
     found = {
@@ -97,10 +97,10 @@ def test_the_files_of_a_recipe_are_written_beside_the_outputs(recipe: Path, vide
 
 def test_only_missing_files_are_written_again(recipe: Path, video: Path, tmp_path: Path) -> None:
     folder = tmp_path / "out" / "mine"
-    assert [outcome.status for outcome in extract(video, recipe=recipe, output_path=tmp_path / "out")] == ["done"]
+    assert [outcome.status for outcome in extract(video, recipe=recipe, output=tmp_path / "out")] == ["done"]
     kept = (folder / "a.npy").stat().st_mtime_ns
     (folder / "a.pkl").unlink()
-    assert [outcome.status for outcome in extract(video, recipe=recipe, output_path=tmp_path / "out")] == ["skipped"]
+    assert [outcome.status for outcome in extract(video, recipe=recipe, output=tmp_path / "out")] == ["skipped"]
     assert (folder / "a.pkl").exists() and (folder / "a.npy").stat().st_mtime_ns == kept
 
 
@@ -109,7 +109,7 @@ def test_damaged_or_stale_files_are_rewritten(recipe: Path, video: Path, tmp_pat
     path = tmp_path / "out" / "mine" / "a.npy"
 
     def shape_and_type(**settings: Any) -> tuple[Any, ...]:
-        (outcome,) = extract(video, recipe=recipe, output_path=tmp_path / "out", **settings)
+        (outcome,) = extract(video, recipe=recipe, output=tmp_path / "out", **settings)
         assert outcome.status != "failed", outcome.reason
         array = np.load(path)
         return outcome.status, array.shape, array.dtype
@@ -134,7 +134,7 @@ def test_files_are_removed_when_the_features_no_longer_fit(recipe: Path, video: 
     folder = tmp_path / "out" / "mine"
 
     def files(**settings: Any) -> set[str]:
-        list(extract(video, recipe=recipe, output_path=tmp_path / "out", overwrite=True, **settings))
+        list(extract(video, recipe=recipe, output=tmp_path / "out", overwrite=True, **settings))
         return {path.name for path in folder.iterdir() if path.suffix == ".npy"}
 
     crops = {f"a__{crop}.npy" for crop in range(10)}
@@ -149,7 +149,7 @@ def test_runs_that_share_a_folder_write_each_file_once(
     caplog.set_level("INFO", "video_features")
 
     def run() -> list[str]:
-        return [outcome.reason for outcome in extract(video, recipe=recipe, output_path=tmp_path / "out")]
+        return [outcome.reason for outcome in extract(video, recipe=recipe, output=tmp_path / "out")]
 
     run()
     shutil.rmtree(tmp_path / "out" / "mine")
@@ -167,8 +167,8 @@ def test_files_come_from_the_model_of_the_run(
     recipe = tmp_path / "mine.yaml"
     recipe.write_text("feature: resnet\nfiles: [{path: '{video}.npy', array: resnet}]")
     for name in ("resnet18", "resnet50", "resnet18"):
-        settings = {"model_name": name, "weights": synthetic_checkpoint("resnet", name), "extraction_total": 1}
-        (outcome,) = extract(video, recipe=recipe, output_path=tmp_path / "out", device="cpu", **settings)
+        settings = {"model": name, "weights": synthetic_checkpoint("resnet", name), "extraction_total": 1}
+        (outcome,) = extract(video, recipe=recipe, output=tmp_path / "out", device="cpu", **settings)
         assert outcome.features is not None
         assert np.array_equal(np.load(tmp_path / "out" / "mine" / "a.npy"), outcome.features.values["resnet"])
 
@@ -180,9 +180,9 @@ def test_skipped_files_are_reported(
     (planned,) = plan(video, recipe=recipe)
     reason = "3 rows of timm, and the benchmark needs 4; no file"
     assert "mine/long_a.npy" not in planned.files and f"mine/long_a.npy: {reason} would be written" in caplog.text
-    list(extract(video, recipe=recipe, output_path=tmp_path / "out"))
+    list(extract(video, recipe=recipe, output=tmp_path / "out"))
     assert f"long_a.npy: {reason} is written" in caplog.text
-    list(extract(video, recipe=recipe, output_path="memory://recipes/out"))
+    list(extract(video, recipe=recipe, output="memory://recipes/out"))
     assert "the files of mine are written only to a local folder; download the outputs" in caplog.text
 
 
@@ -196,7 +196,7 @@ files:
 """)
     (planned,) = plan(video, recipe=recipe)
     assert planned.files == {"mine/a.npy": {"": (3, 1, 1280)}, "mine/a__N.npy": {"": (3, 1280)}}
-    (outcome,) = extract(video, recipe=recipe, output_path=tmp_path / "out")
+    (outcome,) = extract(video, recipe=recipe, output=tmp_path / "out")
     assert outcome.features is not None
     found = [np.load(tmp_path / "out" / "mine" / name) for name in ("a.npy", "a__0.npy", "a__1.npy")]
     centre, first = (outcome.features.values["timm"][:, crop] for crop in (4, 0))
@@ -316,7 +316,7 @@ def test_incompatible_settings_are_rejected_early(
 ) -> None:
     for function in (extract, plan):
         with pytest.raises(SettingsError, match=reason):
-            function("a.mp4", recipe=name, output_path=tmp_path / "out", **settings)
+            function("a.mp4", recipe=name, output=tmp_path / "out", **settings)
     assert not (tmp_path / "out").exists()
 
 

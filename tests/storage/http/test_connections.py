@@ -148,7 +148,7 @@ def test_hub_is_waited_for_only_if_a_needed_file_is_missing(
 
     names = resolve_with(monkeypatch, fail)
     with pytest.raises(VideoFeaturesError):  # the configuration is empty
-        load("hf_image", model_name="a/b")
+        load("hf_image", model="a/b")
     assert len(names) == lookups
 
 
