@@ -52,6 +52,12 @@ def datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_archive("shards/00000.tar", {"00000000.json": b"{}", "00000000.mp4": clip, "00000000.txt": b"gray"})
     write_archive("dataset/data/train-00000-of-00001.parquet", {"clip.mp4": clip})
 
+    webm = write_video(Path("1.webm"), gray_frames(4), fps=Fraction(2), codec="libvpx-vp9").read_bytes()
+    write_archive("joined.tar.gz", {"20bn-something-something-v2/1.webm": webm})
+    joined = Path("joined.tar.gz").read_bytes()
+    Path("20bn-something-something-v2-00").write_bytes(joined[: len(joined) // 2])
+    Path("20bn-something-something-v2-01").write_bytes(joined[len(joined) // 2 :])
+
 
 @pytest.mark.parametrize("dataset", LINES)
 def test_line_extracts_the_clip(dataset: str) -> None:
