@@ -14,6 +14,7 @@ import pytest
 from support.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Extractor, MediaError, align, extract, load
 from video_features.media import iter_samples, open_source
+from video_features.models.base import VideoModel
 
 SECONDS = 4
 RATE = 48_000
@@ -151,6 +152,16 @@ def test_half_of_a_fragmented_mp4_has_a_warning(tmp_path: Path) -> None:
     assert seconds == 48 / 25 and "the file is truncated: the video ends at 1.92 s" in warnings
 
 
+class FrameCount(VideoModel):
+    name = "frame_count"
+
+    def read(self, video):
+        return len(list(video))
+
+    def compute(self, model, count):
+        return [count]
+
+
 def test_features_have_the_warnings_of_their_own_call(tmp_path: Path, installed_families: None) -> None:
     intact = video_writer("v.mkv")(tmp_path).read_bytes()
     content = bytearray(intact)
@@ -161,6 +172,7 @@ def test_features_have_the_warnings_of_their_own_call(tmp_path: Path, installed_
         results = list(threads.map(extractor.extract, [intact, overstated] * 6))
     assert [features.warnings for features in results[::2]] == [()] * 6
     (saved,) = extract([overstated], "colour", fps=1, device="cpu", output=tmp_path / "out")
-    for features in (*results[1::2], saved.features, results[1][:2], align([results[1]], steps=2)):
+    counted = load(FrameCount, device="cpu").extract(overstated)
+    for features in (*results[1::2], counted, saved.features, results[1][:2], align([results[1]], steps=2)):
         assert "the video ends at 4.00 s of the declared 8.00 s" in features.warnings
         assert {type(warning) for warning in features.warnings} == {str}

@@ -8,7 +8,7 @@ from matplotlib import pyplot
 from matplotlib.figure import Figure
 
 
-class _DisplayedOnce(Figure):  # type: ignore[misc]
+class _DisplayedOnce(Figure):
     def _repr_mimebundle_(self, **options: Any) -> None:
         """IPython calls this before it draws a cell's result. After the cell, it would draw all open figures again."""
         if "inline" in pyplot.get_backend():

@@ -302,6 +302,7 @@ class VideoPipeline:
             record=metadata.as_json(),
             scales=scales or None,
             texts=texts,
+            warnings=tuple(map(str, self._source.warnings.texts())),
         )
 
 
