@@ -1,7 +1,8 @@
-"""Keeps Python's garbage collector from slowing down the import of large libraries."""
+"""Keeps Python's garbage collector from slowing down a process that imports large libraries."""
 
 from __future__ import annotations
 
+import atexit
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,3 +24,9 @@ def garbage_collection_paused() -> Iterator[None]:
         gc.freeze()
         gc.unfreeze()
         gc.enable()
+
+
+def skip_collection_at_exit() -> None:
+    """With PyTorch imported, it takes a second. Not for a user's model, which may rely on it to close its files."""
+    if is_own_process():
+        atexit.register(gc.freeze)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from ..._utils.garbage_collection import skip_collection_at_exit
 from ...api import extract
 from ...errors import pluralize
 from ...models.quality import has_opencv
@@ -38,6 +39,7 @@ The labels are ImageNet classes from a small model, so some are wrong. Next, try
 
 def run_demo(output: Path) -> int:
     """Run the demo, writing its files to `output`, and return the exit status."""
+    skip_collection_at_exit()
     ensure_packages(PACKAGES, cache_folder() / "demo")
     has_figure = has_opencv() and not missing_packages(FIGURE_PACKAGES)
     folder = GuardedFolder(output, "demo", WriteGuard(), is_demo_figure)

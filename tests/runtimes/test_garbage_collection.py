@@ -1,0 +1,24 @@
+"""The garbage collector pauses during large imports, but only in the package's own processes."""
+
+import gc
+import weakref
+
+import pytest
+
+from video_features._utils import garbage_collection
+
+
+class Cycle:
+    def __init__(self):
+        self.itself = self
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
+    monkeypatch.setattr(garbage_collection, "is_own_process", lambda: is_own)
+    with garbage_collection.garbage_collection_paused():
+        assert gc.isenabled() != is_own
+        garbage = weakref.ref(Cycle())
+    assert gc.isenabled()
+    gc.collect()
+    assert garbage() is None
