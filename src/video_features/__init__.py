@@ -114,7 +114,7 @@ __all__ = [
     "table",
 ]
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 # A program that only reads features, such as a training job, need not import all that `api` does.
 _READER_MODULES = {
