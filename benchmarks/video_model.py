@@ -67,7 +67,12 @@ def compare_frames(repeats: int) -> None:
         return decoder.get_frames_at(np.linspace(0, len(decoder) - 1, NUM_FRAMES).astype(int).tolist()).data.numpy()
 
     rows = []
-    videos = {"640×272": looped(footage("bikes.mp4"), 60), "1920×1080": looped(excerpt_1080p(), 30)}
+    videos = {
+        "1920×1080": looped(excerpt_1080p(), 31),
+        "640×272": looped(footage("bikes.mp4"), 61),
+        # With a multiple of 15 repeats, the indices all fall on the same frame of the footage.
+        "640×272, frames near keyframes": looped(footage("bikes.mp4"), 60),
+    }
     for size, path in videos.items():
         np.testing.assert_array_equal(ours(path), theirs(path))
         for threads, label in ((1, "one (its default)"), (0, "all, like ours")):
