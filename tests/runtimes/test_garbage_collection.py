@@ -21,4 +21,5 @@ def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
         garbage = weakref.ref(Cycle())
     assert gc.isenabled()
     gc.collect()
+    gc.freeze()  # as conftest.py had left the libraries, which keeps later collections short
     assert garbage() is None
