@@ -33,7 +33,7 @@ def run_case(case: str, source: Path, output: Path) -> Timing:
     """Run a case with the cache beside `output`."""
     environment = {"PYTHONPATH": str(source), "TORCH_HOME": str(output.with_name("cache")), "HF_HUB_OFFLINE": "1"}
     if case == "demo" and output.name == "warm":  # the first demo may have left a model unconverted
-        shots = ["extract", "shots", VIDEO, "--end", 1, "--output", output.with_name("shots")]
+        shots = ["extract", "shots", footage("carphone_pristine.mp4"), "--output", output.with_name("shots")]
         run([*VIDEO_FEATURES, *shots], environment)
     return run([*VIDEO_FEATURES, *CASES[case], "--output", output], environment)
 
