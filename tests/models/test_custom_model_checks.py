@@ -139,6 +139,55 @@ def test_model_with_a_warning_still_resumes(function, settings, warning, caplog)
     assert warning in caplog.text
 
 
+def make_scaled_color(draw_gain):
+    source = f"""
+import random, numpy, torch
+
+class Scaled(Color):
+    def build_model(self, checkpoint):
+        gain = torch.tensor([{draw_gain} for _ in range(3)])
+        return Apply(lambda batch: gain * batch.mean((2, 3)))
+"""
+    return run_cell(COLOR + APPLY + source)["Scaled"]
+
+
+@pytest.mark.parametrize("draw_gain", ["torch.rand(())", "random.random()", "numpy.random.default_rng().random()"])
+def test_random_weights_are_reported_and_still_resume(draw_gain, caplog):
+    for status in ("done", "skipped"):
+        with torch.random.fork_rng(devices=[]):
+            torch.default_generator.seed()  # as in a new process
+            assert save(make_scaled_color(draw_gain)).status == status
+    assert "random weights" in caplog.text
+
+
+def test_another_seed_is_another_model():
+    for seed, status in [(0, "done"), (0, "skipped"), (1, "failed")]:
+        torch.manual_seed(seed)
+        assert save(make_scaled_color("torch.rand(())")).status == status
+
+
+def test_probe_does_not_use_up_the_programs_random_numbers():
+    np.random.seed(0)
+    assert_close(embed(make_scaled_color("numpy.random.rand()")), MEANS * np.random.RandomState(0).rand(3))
+
+
+def test_model_that_samples_from_few_values_resumes():
+    model = Apply(lambda batch: mean_color(batch) * random.choice([1, 2]))
+    for seed in range(6):
+        random.seed(seed)
+        assert save(model).status == ("skipped" if seed else "done")
+
+
+def test_complex_output_is_refused():
+    with pytest.raises(SettingsError, match="view_as_real"):
+        embed(Apply(lambda batch: torch.fft.fft(mean_color(batch))))
+
+
+def test_gem_pooling_in_forward_is_reported(caplog):
+    embed(Apply(lambda net, batch: mean_color(net(batch).relu() ** 3) ** (1 / 3), nn.Conv2d(3, 4, 3)), pool="mean")
+    assert "plainly pooled" in caplog.text
+
+
 def test_selected_modules_are_normalized():
     values = load(make_module(), modules=["0", "1"], normalize=True, **CPU).extract(FRAMES, source_fps=4).values
     assert_close(values["0"], nn.functional.normalize(make_module()[0](PIXELS / 255).mean((2, 3))))

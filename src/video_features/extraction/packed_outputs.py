@@ -34,6 +34,8 @@ class PackedOutputs(nn.Module):
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
         features, logits = self.model(batch)
         tensors = self._select_tensors(features)
+        if any(tensor.is_complex() for tensor in tensors.values()):
+            raise SettingsError(f"{self._name} returns complex numbers", hints=["apply abs or torch.view_as_real"])
         integers = {key: str(one.dtype).removeprefix("torch.") for key, one in tensors.items() if _is_integer(one)}
         if integers:
             tensors = {key: tensor.cpu().double() for key, tensor in tensors.items()}  # MPS has no float64
@@ -61,4 +63,4 @@ class PackedOutputs(nn.Module):
 
 
 def _is_integer(tensor: Tensor) -> bool:
-    return not (tensor.is_floating_point() or tensor.is_complex() or tensor.dtype == torch.bool)
+    return not (tensor.is_floating_point() or tensor.dtype == torch.bool)

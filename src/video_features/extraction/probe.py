@@ -4,7 +4,7 @@
     B
     A again    the same values, unless the model samples or keeps a state
     A and B    the same values as alone, unless the inputs of a batch affect each other
-    B first    with a user's model as it was before A: the same values, unless it remembers its first input
+    B first    with a user's model built again: the same values, unless it has random weights or remembers A
 
 If the settings select submodules, up to three passes before these locate them: see `layers/tracing.py`.
 """
@@ -15,9 +15,10 @@ import logging
 import math
 import pickle
 import random
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -50,6 +51,7 @@ TEST_FRAME_SIZES = ((FRAME_HEIGHT, FRAME_WIDTH), (360, 640), (224, 224))
 NUM_INPUTS = 2
 ITEMS_PER_INPUT = 3  # a longer clip repeats them
 NUM_SAMPLED_VALUES = 16
+MAX_CHOSEN_SEED = 2**32  # unless a program sets a seed, PyTorch draws one of 53 or 64 bits
 TRANSFORM_REPEATS = 16
 TRANSFORM_REPEATS_IF_DRAWING = 256  # it draws random numbers, but an augmentation may apply to few inputs
 
@@ -61,7 +63,7 @@ class ProbeResult:
     Attributes:
         shape: The shape of its features for one input.
         samples: For each output, a few random projections of the features of the test inputs.
-        is_deterministic: Whether an input gives the same features again after another input.
+        is_deterministic: Whether an input gives the same features again after another input, and in a new model.
         is_batch_independent: Whether a batch gives the features of its inputs alone. False if a batch fails.
         details: What `ModelProbe.prepare_model` has found.
         hardware: The kind of CPU or GPU.
@@ -75,7 +77,7 @@ class ProbeResult:
     hardware: str
 
 
-class ModelProbe:
+class ModelProbe(ABC):
     """Probes a stream's model. It builds a copy for that, so the model that extracts keeps no trace of it.
 
     Args:
@@ -161,18 +163,21 @@ class ModelProbe:
             return stream
         return self.fit_to_items(stream, self._make_item(0, get_frame_size()).shape)
 
+    @abstractmethod
     def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
-        """Return the module whose features are saved, and `ProbeResult.details`."""
-        return model, {}
+        """Return a wrapper that has the attribute `model` and gives the saved features, and `ProbeResult.details`."""
 
     def report(self, result: ProbeResult) -> None:
         """Warn about what a new result shows."""
         log.debug("The probe of %s found %s", self.stream.model, result)
         name = self.stream.model
         if not result.is_deterministic:
-            cause = f"{name} samples or keeps a state, so the features of a video depend on chance or on earlier inputs"
-            hint = "turn off its sampling, or reset its state in `forward`; a VideoModel gets a whole video at once"
-            self.warn_once(to_message(cause, hints=[hint]))
+            cause = f"{name} has random weights, samples or keeps a state, so the features of a video may vary"
+            hints = [
+                "load all of its weights, turn off its sampling, or reset its state in `forward`",
+                "a VideoModel gets a whole video at once",
+            ]
+            self.warn_once(to_message(cause, hints=hints))
         elif not result.is_batch_independent and (self._extractor.settings.batch_size or 1) > 1:
             self.warn_once(f"{name} runs with batches of one, because it mixes or rejects several inputs")
 
@@ -266,6 +271,12 @@ class ModelProbe:
             rows = [inputs[index] for index in indices]
             return stack_inputs(rows, lambda arrays: torch.from_numpy(np.stack(arrays)).contiguous().to(str(device)))
 
+        def build_model() -> nn.Module:
+            # A program that sets a seed gets the same random weights in every run.
+            is_seeded = torch.initial_seed() <= MAX_CHOSEN_SEED
+            with torch.random.fork_rng(devices=[], enabled=is_seeded), self._runner.load_options.apply():
+                return self.stream.build_model(self._runner.local_weights.path).eval()
+
         configure_allocator(device)
         with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:
             hardware = torch.backends.cpu.get_cpu_capability() if device.type == "cpu" else device.type
@@ -273,12 +284,21 @@ class ModelProbe:
                 hardware = torch.cuda.get_device_name(device.index)
                 stack.enter_context(torch.cuda.device(device.index))
                 stack.enter_context(allow_tf32(False))
-            with self._runner.load_options.apply():
-                model = self.stream.build_model(self._runner.local_weights.path)
-            torch.default_generator.manual_seed(0)
+            stack.enter_context(_fork_random_states())
+            model = build_model()
             try:
-                model, details = self.prepare_model(model.eval().to(str(device)), make_batch)
-                return self._compare_passes(model, make_batch, details, hardware)
+                with _fork_random_states(seed=0):
+                    model, details = self.prepare_model(model.to(str(device)), make_batch)
+                    result, second = self._compare_passes(model, make_batch, details, hardware)
+                is_test_size = not self._results
+                if result.is_deterministic and self.stream.vf_model_slot.is_custom and is_test_size:
+                    with log_and_ignore(Exception, log, "Cannot build %s again", self.stream.model):
+                        del model.model  # two may not fit in memory
+                        model.model = build_model().to(str(device))
+                        with _fork_random_states(seed=1):
+                            second_again = self._compute_features(model, make_batch(1))
+                        result = replace(result, is_deterministic=_agree(second_again, second))
+                return result
             except VideoFeaturesError:
                 raise
             except Exception as error:  # raised by the user's model
@@ -290,13 +310,14 @@ class ModelProbe:
 
     def _compare_passes(
         self, model: nn.Module, make_batch: BatchFactory, details: dict[str, Any], hardware: str
-    ) -> ProbeResult:
+    ) -> tuple[ProbeResult, Array]:
+        """Return the result, and the features of the second input."""
+
         def split(features: Array) -> list[Array]:
             """Outputs are compared separately, because their scales may differ."""
             sizes = [math.prod(shape) for shape in details.get("parts", {}).values()]
             return np.split(features, np.cumsum(sizes)[:-1], axis=1) if sizes else [features]
 
-        restore_attributes = _save_attributes(model)
         first, second, first_again = (self._compute_features(model, make_batch(index)) for index in (0, 1, 0))
         if first.ndim < 2 or len(first) != 1:
             raise SettingsError(
@@ -311,33 +332,26 @@ class ModelProbe:
             is_batch_independent = False
         samples = [_project(np.append(*pair)) for pair in zip(split(first), split(second), strict=True)]
         is_deterministic = all(map(_agree, split(first_again), split(first)))
-        details = dict(details)  # it may be one of the attributes
-        if is_deterministic and self.stream.vf_model_slot.is_custom:
-            with log_and_ignore(Exception, log, "Cannot reset %s", self.stream.model):
-                restore_attributes()
-                is_deterministic = _agree(self._compute_features(model, make_batch(1)), second)
-        return ProbeResult(first.shape[1:], samples, is_deterministic, is_batch_independent, details, hardware)
+        return ProbeResult(first.shape[1:], samples, is_deterministic, is_batch_independent, details, hardware), second
 
     def _compute_features(self, model: nn.Module, batch: Any) -> Array:
         features, _ = model(batch)
         return np.array(features.float().numpy(force=True))  # a copy: the model may write to it again
 
 
-def _save_attributes(model: nn.Module) -> Callable[[], None]:
-    """Return a function that undoes later assignments to attributes, and to the dictionaries and lists among them."""
-    values = [value for module in model.modules() for value in (vars(module), *vars(module).values())]
-    dictionaries = [(value, dict(value)) for value in values if isinstance(value, dict)]
-    lists = [(value, list(value)) for value in values if isinstance(value, list)]
+@contextmanager
+def _fork_random_states(seed: int | None = None) -> Iterator[None]:
+    """Restore the global generators afterward. With a seed, a model that samples gets the same verdict in every run."""
+    import torch
 
-    def restore() -> None:
-        for dictionary, entries in dictionaries:
-            for key in dictionary.keys() - entries.keys():
-                del dictionary[key]
-            dictionary.update(entries)
-        for items, saved in lists:
-            items[:] = saved
-
-    return restore
+    with torch.random.fork_rng(devices=[]), ExitStack() as stack:
+        stack.callback(random.setstate, random.getstate())
+        stack.callback(np.random.set_state, np.random.get_state())
+        if seed is not None:
+            random.seed(seed)
+            np.random.seed(seed)
+            torch.default_generator.manual_seed(seed)
+        yield
 
 
 def _agree(actual: Array, expected: Array) -> bool:

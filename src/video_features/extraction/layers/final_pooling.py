@@ -25,6 +25,8 @@ from .selection import Tap
 
 # A submodule with these computes features before it pools them.
 FEATURE_LAYERS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase, nn.ModuleList, nn.TransformerEncoderLayer)
+# Before a mean, these may be the last activation, or the start of GeM pooling.
+POWER_FUNCTIONS = ("pow", "square")
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,7 @@ class _History:
 
     pooled_maps: frozenset[FeatureMap] = frozenset()
     is_just_pooled: bool = False
+    is_power: bool = False
     returned_by: dict[str, torch.Size] = field(default_factory=dict)  # submodules, with the shape of their output
 
 
@@ -87,11 +90,14 @@ class PoolingFinder(PositionTracker):
         output = get_first_tensor(result)
         if not operands or output is None:
             return
+        if name.strip("_") in POWER_FUNCTIONS:
+            self._get_history(output).is_power = True
         argument = get_largest_tensor(operands)
         if not self._is_pooling(argument, output):
             return
         maps = self._get_history(argument).pooled_maps
-        is_plain = len(operands) == 1 and name != "sum" and self.find_layout(argument).unknown is None
+        is_weighted = len(operands) > 1 or name == "sum" or self._get_history(argument).is_power
+        is_plain = not is_weighted and self.find_layout(argument).unknown is None
         # Space and time may be pooled one after the other, with a classifier of 1 × 1 convolutions between them.
         continues_pooling = self._get_history(argument).is_just_pooled or argument.shape[-2:] == (1, 1)
         if not (maps and continues_pooling):
