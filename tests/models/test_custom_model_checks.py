@@ -311,3 +311,10 @@ def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor
     model = Apply(lambda vit, batch: vit(batch, output_hidden_states=True).hidden_states[1][:, 0], vit)
     expected = model(processor(list(FRAMES), return_tensors="pt").pixel_values)
     assert_close(save(model, transform=processor, isolate=True).features.embeddings, expected)
+
+
+@pytest.mark.slow
+def test_outputs_of_a_worker_without_the_programs_seed_count_as_done():
+    torch.manual_seed(0)
+    family = make_scaled_color("torch.rand(())")
+    assert [save(family, isolate=isolate).status for isolate in (True, False)] == ["done", "skipped"]

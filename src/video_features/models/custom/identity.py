@@ -53,3 +53,5 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         if isinstance(stream.weights, WeightsInMemory):
             raise SettingsError(message)
         log.warning(message)  # a class may have random weights on purpose
+        if not slot.probe.test_result.is_deterministic:  # a worker lacks the program's seed
+            slot.signature = first  # which the next run compares with
