@@ -181,6 +181,18 @@ def test_leaving_the_loop_stops_the_work():
     assert next(counter) == num_read + 1
 
 
+@needs_ffmpeg
+@pytest.mark.skipif(os.name == "nt", reason="Windows does not close a file while it is being read")
+def test_stalled_pipe_can_be_closed_after_leaving_the_loop():
+    reading, writing = os.pipe()
+    with ThreadPoolExecutor() as pool, os.fdopen(reading, "rb") as pipe, os.fdopen(writing, "wb", 0) as camera:
+        pool.submit(camera.write, encode("-f yuv4mpegpipe"))
+        for piece in load("colour").iter_extract(pipe):
+            if piece.start_seconds[-1] > 11.75:  # the last frame waits for one that never comes
+                break
+        pool.submit(pipe.close).result(DEADLOCK_SECONDS)
+
+
 def test_error_of_the_producer_follows_its_frames():
     def camera():
         yield from FRAMES[:4]

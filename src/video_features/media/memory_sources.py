@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
@@ -96,6 +97,11 @@ class Pipe(MemoryVideo):
     """A binary file that cannot seek, whose `head` has already been read."""
 
     def __init__(self, file: Any, head: bytes) -> None:
+        if isinstance(file, io.BufferedReader) and isinstance(file.raw, io.FileIO):
+            # A buffered read holds a lock while it waits, so the caller could neither close a stalled pipe nor exit.
+            head += file.read1()
+            self._buffered_file = file  # collecting it would close the raw one
+            file = file.raw
         self._head = head
         self._read = getattr(file, "read1", file.read)
 
