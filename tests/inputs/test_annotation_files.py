@@ -73,6 +73,8 @@ def test_file_as_long_as_its_range_is_the_clip(start: float, end: float, precut:
         ("c,2,7 a,30,34 b,50,54", [None, None, None], False),  # c is short
         ("c,2,7 a,1,2 b,50,54", [2, 1, None], True),
         ("c,2,6 a,1,2 b,1,3", [2, 1, 1], True),
+        ("c,2,6 a,0,1 b,0,2", [2, 0, 0], True),
+        ("c,2,6 a,0,4 b,0,9", [None, 0, 0], False),  # a and b may be cut as well
     ],
 )
 def test_table_decides_whether_files_are_cut(rows, starts, is_unclear, caplog) -> None:

@@ -28,6 +28,9 @@ def write_images(folder: Path, names: Iterable[str]) -> None:
         "000007.%03d.jpg 000008.%03d.jpg",
         "1a7.frame_%d.jpg 2a9.frame_%d.jpg",
         "01_%04d.png 02_%04d.png",
+        "05_01_%04d.png 05_02_%04d.png",
+        "S01-01_%04d.png S01-02_%04d.png",
+        "cam1_12-30-%02d.png cam2_12-30-%02d.png",
         "cam1.%03d.png cam2.%03d.png",
         "2024-05-01_01_%04d.png 2024-05-01_02_%04d.png",
     ],
@@ -58,12 +61,26 @@ def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -
         "0{}.05.2024_0{}",
         "2024-05-01T06-30-0{}-{}",
         "day{}_0{}",
+        "frame{}.{}",
+        "frame_{}s_{}ms",
+        "00_0{}_{}",
+        "sec{}_ms{}",
+        "0{}May2024_0{}",
     ],
 )
 def test_frames_named_by_their_time_are_one_video(form: str, tmp_path: Path) -> None:
     write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2, 3) for minor in (250, 500, 750)))
     with open_source(tmp_path, fps=1) as source:
         assert source.video.end_seconds == 9
+
+
+@pytest.mark.parametrize(
+    ("form", "minors"), [("00-00-0{}.{:02d}", (0, 1, 2)), ("0{}_{:03d}", (0, 333, 667)), ("t{}.{:02d}", (0, 33, 67))]
+)
+def test_timecodes_and_fractions_are_one_video(form: str, minors: tuple[int, ...], tmp_path: Path) -> None:
+    write_images(tmp_path, (form.format(second, minor) + ".png" for second in (0, 1) for minor in minors))
+    with open_source(tmp_path, fps=3) as source:
+        assert source.video.end_seconds == 2
 
 
 def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from itertools import combinations
+from itertools import combinations, pairwise
+from statistics import median_low
 from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
@@ -23,11 +24,21 @@ DATE_OR_TIME = re.compile(
     r"""(?<!\d)(
         (19|20)\d\d \D \d\d? \D \d\d? (\D \d\d \D \d\d (\D \d\d)?)?    # 2024-05-01, 2024-05-01_06-30-59
       | (19|20)\d{6} \D \d\d (?=\D*$)                              # 20240501_06
-      | \d\d? [-_:.h] \d\d [-_:.m] \d\d (\d\d)?                    # 00-00-01, 01.05.2024
-      | \d\d? [-:m] \d\d                                           # 05-01, 0m01
-      | (?<![a-z]{2}) \d+ [.,s] \d{3} (\d{3})?                     # 1.250, but not cam1.250
-      | (day|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) [-_]? \d\d?
+      | \d\d? (?P<mark>[-_:.]) \d\d (?P=mark) (19|20)? \d\d        # 00-00-01, 01.05.2024
+      | \d\d? [:hm] \d\d (m \d\d)?                                 # 0h00m01, 0m01
+      | day [-_]? \d\d?
     )(?!\d)""",
+    re.VERBOSE | re.IGNORECASE,
+)
+TIME_WORD = r"""(t | ts | time | s | sec(ond)? | m | min(ute)? | h | hour | d | week | month | jan(uary)? | feb(ruary)?
+    | mar(ch)? | apr(il)? | may | june? | july? | aug(ust)? | sep(tember)? | oct(ober)? | nov(ember)? | dec(ember)?)"""
+# These may also be a subject and a camera. They are times only if the other number does not count frames one by one.
+POSSIBLE_TIME = re.compile(
+    rf"""(?<![a-z]) (?!s\d) {TIME_WORD} [-_=]? \d+    # sec1_ms250, March1_0600, but not the subject s1
+      | \d+ {TIME_WORD} (?![a-z])                     # 1s_250ms, 01May_0600
+      | (?<![a-z\d]) (frame|img|image)? \d+ [.,] \d+  # 1.25, but not cam1.250
+      | (?<![a-z\d]) \d\d? [-_] \d\d (?!\d)           # 05-01_0600, 00_01_250
+    """,
     re.VERBOSE | re.IGNORECASE,
 )
 
@@ -72,7 +83,8 @@ def _find_samples(names: Sequence[str]) -> list[str]:
         width = min(map(len, digits))
         is_counted = first <= 1 and last - first + 1 == len(digits)
         has_all_decimals = len(digits) == 10**width and prefix.endswith(".")  # 1.0 to 1.9, at 10 fps
-        if not is_counted or has_all_decimals:
+        is_timecode = width <= 2 and DATE_OR_TIME.search(prefix)  # 00-00-01.24
+        if not is_counted or has_all_decimals or is_timecode:
             return []
         if len(digits) > 1:
             templates.append(_format_template(prefix, width, suffix))
@@ -117,11 +129,25 @@ def _find_frame_number(names: list[list[str]]) -> int | None:
         return None
     camera, frame = varying
     before = names[0][camera - 1]
-    if before == "." or digits[camera] > MAX_CAMERA_DIGITS or _is_in_time(names[0], camera):
+    if before == "." or digits[camera] > MAX_CAMERA_DIGITS or _is_time(names, camera, frame):
         return None
     return frame if before[-1:].isalpha() or digits[frame] > MAX_CAMERA_DIGITS else None
 
 
-def _is_in_time(parts: list[str], position: int) -> bool:
+def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
+    """Return whether the numbers at two positions of some split names are a larger and a smaller unit of time."""
+    if _is_in_match(DATE_OR_TIME, names[0], major):
+        return True
+    base = 10 ** max(len(parts[minor]) for parts in names)
+    times = sorted(int(parts[major]) * base + int(parts[minor]) for parts in names)
+    steps = [later - earlier for earlier, later in pairwise(times)]
+    if median_low(steps) == 1:
+        return False
+    is_regular = max(steps) - min(steps) <= 1  # 01_333, 01_667, 02_000
+    has_label = names[0][major - 1][-1:].isalpha()
+    return (is_regular and not has_label) or _is_in_match(POSSIBLE_TIME, names[0], major)
+
+
+def _is_in_match(pattern: re.Pattern[str], parts: list[str], position: int) -> bool:
     offset = len("".join(parts[:position]))
-    return any(match.start() <= offset < match.end() for match in DATE_OR_TIME.finditer("".join(parts)))
+    return any(match.start() <= offset < match.end() for match in pattern.finditer("".join(parts)))

@@ -83,6 +83,11 @@ class PrecutDetector:
         """Return the duration of a row's file, or None if it is unknown or cannot matter."""
         if segment is None or not segment.start or segment.end is None:
             return None
+        duration = self._measure_once(path)
+        self._has_found_clip |= may_be_precut(segment, duration)
+        return duration
+
+    def _measure_once(self, path: str) -> float | None:
         if path not in self._durations:
             if is_remote(path):
                 self._num_urls += 1
@@ -90,7 +95,6 @@ class PrecutDetector:
                     return None
             self._measure_archive(path)
             self._durations[path] = self._look_up(path)
-        self._has_found_clip |= may_be_precut(segment, self._durations[path])
         return self._durations[path]
 
     def judge(self, path: str, segment: Segment | None, duration: float | None) -> Verdict:
@@ -107,15 +111,17 @@ class PrecutDetector:
 
     @cached_property
     def _votes(self) -> Counter[Verdict]:
-        """What each file suggests by itself. One whose range starts at 0, or that cannot be read, has no vote."""
+        """What each file suggests by itself. One that its range covers from 0, or that cannot be read, has no vote."""
         votes = Counter[Verdict]()
         for path, segments in self._segments.items():
             if len(segments) > 1:
                 votes[Verdict.UNCUT] += 1
                 continue
             (segment,) = segments
-            duration = self.measure_row(path, segment)
-            if duration is None:
+            if segment.end is None:
+                continue
+            duration = self._measure_once(path)
+            if duration is None or (not segment.start and segment.end >= duration):
                 continue
             if may_be_precut(segment, duration):
                 votes[Verdict.CUT if _has_length(segment, duration) else Verdict.UNCLEAR] += 1
