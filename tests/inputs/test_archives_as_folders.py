@@ -11,6 +11,7 @@ import stat
 import sys
 import tarfile
 import zipfile
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +68,13 @@ def load_level(name: str, output: str = "out") -> int | None:
         return int(vf.load_features(output, video=name).embeddings[0, 0])
     except vf.OutputError:
         return None
+
+
+def send_and_measure(content: bytes, sizes: list[int], request: Any) -> None:
+    if request.command == "GET":
+        first, last = request.headers["Range"].removeprefix("bytes=").split("-")
+        sizes.append(int(last) + 1 - int(first))
+    request.send_part(content)
 
 
 def find_listed(name: str, root: str) -> str | None:
@@ -313,15 +321,8 @@ def test_remote_archive_is_transferred_once(name: str) -> None:
     padding = random.Random(0).randbytes(300_000)
     junk = b"JUNK" + len(padding).to_bytes(4, "little") + padding
     content = write_archive(name, {f"clips/{level}.avi": video(level) + junk for level in range(8)}).read_bytes()
-    sizes = []
-
-    def respond(request: Any) -> None:
-        if request.command == "GET":
-            first, last = request.headers["Range"].removeprefix("bytes=").split("-")
-            sizes.append(int(last) + 1 - int(first))
-        request.send_part(content)
-
-    with serving(respond) as (address, _):
+    sizes: list[int] = []
+    with serving(partial(send_and_measure, content, sizes)) as (address, _):
         run(f"{address}/{name}?download=true")
         assert sum(sizes) < 1.3 * len(content)
         if name != "s.tar.gz":
@@ -330,6 +331,39 @@ def test_remote_archive_is_transferred_once(name: str) -> None:
             assert levels("one") == {"clips/3": 3} and sum(sizes) < 1.5 * len(padding)
     assert levels() == {f"clips/{level}": level for level in range(8)}
     assert [(status.done, status.videos) for status in vf.status("out")] == [(8, 8)]
+
+
+@pytest.mark.parametrize("name", ["s.tar", "s.tar.gz"])
+@pytest.mark.parametrize("has_frames", [False, True])
+@pytest.mark.slow
+def test_listing_pass_is_not_transferred_again(name: str, has_frames: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.media.archives.archive_file.MAX_SMALL_SKIPS", 2)
+    monkeypatch.setattr("video_features.media.archives.archive_file.READ_AHEAD_SHARE", 1)
+    padding = random.Random(0).randbytes(120_000)
+    junk = b"JUNK" + len(padding).to_bytes(4, "little") + padding
+    if has_frames:
+        members = {f"{level}/1.png": image(level) + junk for level in range(16)}
+    else:
+        members = {f"{level}.video.avi": video(level) + junk for level in range(16)}
+    content = write_archive(name, members).read_bytes()
+    sizes: list[int] = []
+    with serving(partial(send_and_measure, content, sizes)) as (address, _):
+        run(f"{address}/{name}", source_fps=1 if has_frames else None)
+    assert levels() == {str(level): level for level in range(16)}
+    assert sum(sizes) < 1.3 * len(content)
+
+
+def test_missing_part_is_named() -> None:
+    content = write_archive("s.tar", {"a.avi": video(1)}).read_bytes()
+    write_files("data", {"s.tar.00": content[:1000], "s.tar.02": content[2000:]})
+    assert "is the part after s.tar.00 missing?" in run("data")[0].reason
+
+
+@pytest.mark.parametrize("name", ["a.7z", "a.7z.001"])
+def test_folder_of_unsupported_archives_fails_with_the_command_to_unpack(name: str) -> None:
+    write_files("data", {name: b"7z\xbc\xaf\x27\x1c" + bytes(26)})
+    (outcome,) = run("data")
+    assert outcome.status == "failed" and "unpack with `7z x " in outcome.reason
 
 
 def test_status_of_remote_frames() -> None:

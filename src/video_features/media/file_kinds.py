@@ -11,7 +11,14 @@ from typing import IO, Literal
 from .._utils.logs import log_and_ignore
 from ..storage.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
 from .checks.placeholders import describe_pointer
-from .image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, PLAYLIST_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
+from .image_folders import (
+    AUDIO_SUFFIXES,
+    IMAGE_SUFFIXES,
+    PLAYLIST_SUFFIXES,
+    UNSUPPORTED_ARCHIVE_SUFFIXES,
+    UNSUPPORTED_IMAGE_SUFFIXES,
+    VIDEO_SUFFIXES,
+)
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +39,7 @@ KINDS_BY_SUFFIX: dict[str, FileKind] = {
     **dict.fromkeys(VIDEO_SUFFIXES, "video"),
     **dict.fromkeys(AUDIO_SUFFIXES, "audio"),
     **dict.fromkeys(IMAGE_SUFFIXES, "image"),
-    **dict.fromkeys((".7z", ".rar", ".z01", ".zipx"), "archive"),
+    **dict.fromkeys(UNSUPPORTED_ARCHIVE_SUFFIXES, "archive"),
     **dict.fromkeys((*IGNORED_SUFFIXES, *DATA_SUFFIXES, *PLAYLIST_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES), "other"),
     ".gif": "video",
 }

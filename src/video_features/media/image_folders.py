@@ -15,6 +15,7 @@ from .._utils.logs import log_and_ignore
 from ..errors import MediaError, pluralize
 from ..messages import Hint, name_choices
 from ..storage.locations import describe_stat_error, is_system_file
+from ..storage.member_paths import suggest_unpacking
 from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
@@ -28,6 +29,7 @@ PREVIEW_SUFFIXES = (".gif",)  # next to other images, a GIF is taken to be a pre
 # Formats that Pillow cannot read. Cameras save the raw ones next to a JPEG of the same name.
 RAW_SUFFIXES = (".arw", ".cr2", ".cr3", ".dng", ".nef", ".orf", ".raf", ".rw2")
 UNSUPPORTED_IMAGE_SUFFIXES = (*RAW_SUFFIXES, ".dpx", ".exr", ".hdr", ".jxl")
+UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".rar", ".z01", ".zipx")
 
 # The usual video and audio suffixes. FFmpeg reads more, which `--pattern` can select.
 COMMON_VIDEO_SUFFIXES = (
@@ -102,6 +104,11 @@ def list_images(folder: Path, location: str, members: Mapping[Path, int] | None 
     if not images and series is not None:
         raise MediaError(f"{location}: no image has such a name", hints=["%05d stands for a number of five digits"])
     if not images:
+        first_volumes = [path for path in select([".001"]) if path.stem.lower().endswith(UNSUPPORTED_ARCHIVE_SUFFIXES)]
+        archives = select(UNSUPPORTED_ARCHIVE_SUFFIXES) or first_volumes
+        if archives:
+            cause = f"{location}: has archives in an unsupported format, such as {archives[0].name}"
+            raise MediaError(cause, hints=[suggest_unpacking(str(archives[0]))])
         raise MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
     sizes = [members[path] if members else _image_file_size(path) for path in images]
     count = max((k for k, size in enumerate(sizes, 1) if size), default=0)  # up to the last file that is not empty

@@ -11,6 +11,7 @@ import re
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import cache, cached_property, partial
 from itertools import count, islice
 from pathlib import Path, PurePosixPath
@@ -87,19 +88,23 @@ class Archive:
 
     def iter_members(self) -> Iterator[Member]:
         """Yield the members in their stored order. A video can be read without rewinding right after it is yielded."""
+        has_videos = False  # without them, the audio files or frames are read in a second pass
         for index in count():
-            with self._lock:
+            with self._lock, nullcontext() if has_videos else self.file.cache_responses():
                 while index >= len(self._members) and not self._is_complete:
                     self._advance()
             if index >= len(self._members):
                 return
+            has_videos = has_videos or self._members[index].kind == "video"
             yield self._members[index]
 
     def list_members(self) -> list[Member]:
         """Return all members. Only now is it known which of them a later version has replaced."""
         with self._lock:
-            while not self._is_complete:
-                self._advance()
+            if not self.is_listed:
+                with self.file.cache_responses():
+                    while not self._is_complete:
+                        self._advance()
             return self._members
 
     def get_member(self, name: str) -> Member | None:
@@ -146,6 +151,8 @@ class Archive:
         if self.damage and not (name and self.has(name)):
             may_be_part = not self.file.parts and "part" in Path(location).name
             hints = ["if it is one part of a split archive, join all parts with `cat`"] if may_be_part else []
+            if self.file.parts:
+                hints.append(f"is the part after {Path(self.file.parts[-1].path).name} missing?")
             raise MediaError(f"{location}: the archive is {self.damage}", hints=hints)
         if not name:
             name = self._find_only_frame_folder(location)

@@ -4,26 +4,35 @@ from __future__ import annotations
 
 import errno
 import io
+import logging
 import os
 import posixpath
+import shutil
 import stat
+import tempfile
 import threading
 import weakref
+from bisect import bisect_right
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import IO, NamedTuple
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.filesystems import describe_url_error
 from ...storage.locations import display_location, is_redacted, is_remote, why_not_a_file
 from ...storage.member_paths import has_archive_suffix, list_parts, stat_archive
-from ..remote_files import BLOCK_BYTES, InterruptibleFile, get_remote_size, open_remote
+from ..remote_files import BLOCK_BYTES, MAX_COPY_BYTES, InterruptibleFile, get_remote_size, open_remote
 from .base import ArchiveReader, FileSlice
 from .parquet import ParquetReader
 from .tar import TarReader
 from .zip import LOCAL_SIGNATURE, ZipReader
+
+log = logging.getLogger(__name__)
 
 READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": ZipReader}  # other suffixes are tar's
 JOINED_BUFFER_BYTES = 128 << 10  # each read opens a part
@@ -33,6 +42,7 @@ READ_AHEAD_SHARE = 8  # an eighth of what has been read in sequence, which bound
 # Beyond this many members below this size, such as frames, a request for each tar header would take too long.
 MAX_SMALL_SKIPS = 1000
 SMALL_SKIP_BYTES = 128 << 10
+CACHE_DISK_SHARE = 4  # a quarter of the free space, as members and other jobs need room too
 
 
 class Part(NamedTuple):
@@ -67,6 +77,19 @@ class ArchiveFile:
     def is_read_by_requests(self) -> bool:
         """Whether it is remote, and a member costs only its own bytes."""
         return is_remote(self.location) and not _connect(self.location, self.size_bytes, os.getpid()).is_downloaded
+
+    @contextmanager
+    def cache_responses(self) -> Iterator[None]:
+        """Keep what a remote archive transfers meanwhile, so that reading it again costs no request."""
+        if not is_remote(self.location):
+            yield
+            return
+        connection = _connect(self.location, self.size_bytes, os.getpid())
+        connection.is_caching = connection.uses_ranges
+        try:
+            yield
+        finally:
+            connection.is_caching = False
 
     def create_reader(self, file: IO[bytes]) -> ArchiveReader:
         """Return the reader for the result of `open`."""
@@ -104,6 +127,46 @@ class _JoinedSlice(FileSlice):
         return b""
 
 
+class _CachedRange(NamedTuple):
+    start: int
+    end: int
+    position: int  # in the temporary file
+
+
+class _ResponseCache:
+    """Ascending ranges of a remote file, which are kept in a temporary file as far as there is room."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self._ranges: list[_CachedRange] = []
+
+    @cached_property
+    def _file(self) -> IO[bytes]:
+        file = tempfile.TemporaryFile(buffering=0, prefix="video_features-")  # noqa: SIM115
+        weakref.finalize(self, file.close)
+        return file
+
+    def add(self, start: int, block: bytes) -> None:
+        if self._ranges and start < self._ranges[-1].end:
+            return
+        with log_and_ignore(OSError, log, "Not caching a response"):
+            limit = min(MAX_COPY_BYTES, shutil.disk_usage(tempfile.gettempdir()).free // CACHE_DISK_SHARE)
+            if self.size + len(block) <= limit:
+                self._file.seek(self.size)
+                written = self._file.write(block)
+                self._ranges.append(_CachedRange(start, start + written, self.size))
+                self.size += written
+
+    def find_next(self, offset: int) -> _CachedRange | None:
+        """Return the range that holds an offset, or else the first one after it."""
+        index = bisect_right(self._ranges, offset, key=lambda cached: cached.end)
+        return self._ranges[index] if index < len(self._ranges) else None
+
+    def read(self, cached: _CachedRange, offset: int, count: int) -> bytes:
+        self._file.seek(cached.position + offset - cached.start)
+        return self._file.read(min(count, cached.end - offset))
+
+
 class _Connection:
     """An open URL that all its members share, with its read-ahead or, without range requests, its download."""
 
@@ -113,18 +176,32 @@ class _Connection:
         self.close = weakref.finalize(self, self.file.close)
         self.size = self.file.seek(0, io.SEEK_END)
         self.lock = threading.Lock()
-        self.is_downloaded = self.size <= BLOCK_BYTES or not isinstance(self.file, InterruptibleFile)
+        self.uses_ranges = self.size > BLOCK_BYTES and isinstance(self.file, InterruptibleFile)
+        self.is_caching = False
+        self._cache = _ResponseCache()
         self._block = b""  # the latest response
         self._block_start = 0
         self._sequence_start = 0  # from where the file has been read without a jump
         self._num_small_skips = 0
 
+    @property
+    def is_downloaded(self) -> bool:
+        """Whether most of the file is on this machine."""
+        return not self.uses_ranges or self._cache.size > self.size // 2
+
     def read(self, offset: int, count: int) -> bytes:
         """Return up to `count` bytes."""
         if not 0 <= offset - self._block_start < len(self._block):
+            cached = self._cache.find_next(offset)
+            if cached is not None and cached.start <= offset:
+                return self._cache.read(cached, offset, count)
             start, size = (0, self.size) if self.size <= BLOCK_BYTES else (offset, self._plan_request(offset, count))
+            if cached is not None:
+                size = min(size, cached.start - start)
             self.file.seek(start)
             self._block, self._block_start = self.file.read(size), start
+            if self.is_caching:
+                self._cache.add(start, self._block)
         first = offset - self._block_start
         return self._block[first : first + count]
 
