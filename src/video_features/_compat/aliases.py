@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import importlib
 import sys
-from functools import partial
+from functools import cache, partial
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
@@ -280,6 +280,16 @@ def _import_moved(module: str, name: str) -> Any:
     return getattr(importlib.import_module(f"{PACKAGE}.{module}"), name)
 
 
+@cache
+def _list_parent_packages() -> set[str]:
+    packages = set()
+    for name in (*ALIASES, *MOVED_MODULES):
+        while "." in name:
+            name = name.rpartition(".")[0]
+            packages.add(name)
+    return packages
+
+
 class LegacyModuleFinder:
     """An import hook for the modules of the three tables, and for their parent packages."""
 
@@ -288,7 +298,7 @@ class LegacyModuleFinder:
         if package != PACKAGE:
             return None
         is_listed = any(relative in table for table in (ALIASES, MOVED_MODULES, ADAPTERS, SINGLE_FILE_FAMILIES))
-        is_package = any(module.startswith(f"{relative}.") for module in (*ALIASES, *MOVED_MODULES))
+        is_package = relative in _list_parent_packages()
         if not is_listed and not is_package:
             check_not_from_reference(name)
             return None

@@ -80,7 +80,9 @@ class Video:
     @property
     def path(self) -> str:
         """The source as given, or the name of an array."""
-        if isinstance(self.source, (str, os.PathLike)):
+        if isinstance(self.source, str):
+            return self.source
+        if isinstance(self.source, os.PathLike):
             return os.fspath(self.source)
         return self.id or getattr(self.source, "name", "") or "array"
 
