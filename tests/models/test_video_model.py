@@ -274,6 +274,25 @@ def test_reading_is_one_video_ahead():
     assert max(alive) <= 3  # the compute thread may be about to drop the oldest
 
 
+def test_attribute_from_read_belongs_to_the_same_video():
+    class Stateful(VideoModel):
+        name = "stateful"
+
+        def load_model(self, device):
+            self.has_read_b = threading.Event()
+
+        def read(self, video):
+            self.count = video.num_frames
+            if self.count == 20:
+                self.has_read_b.set()
+
+        def compute(self, model, inputs):
+            self.has_read_b.wait(0.3)  # lets the next `read` overtake, if it can
+            return self.count
+
+    assert [outcome.features["stateful"].item() for outcome in run("v", Stateful)] == [10, 20]
+
+
 def test_interrupted_write_is_repeated_and_foreign_arrays_are_kept():
     run("v/a.mp4", "count.py")
     Path("out/count/a_count.json").unlink()

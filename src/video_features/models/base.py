@@ -28,7 +28,7 @@ from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stre
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.stream import UNKNOWN_SHAPE
-from ..extraction.whole_video.video_extractor import VideoExtractor
+from ..extraction.whole_video.video_extractor import VideoExtractor, wait_for_previous_compute
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
@@ -330,6 +330,10 @@ class VideoModel(ModelFamily):
     Settings: ClassVar[type[Any]] = VideoModelSettings
     weights: ClassVar[Any] = None
     checkpoint: Path
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        wait_for_previous_compute()  # or `self.fps = video.fps` in `read` would reach the previous video's `compute`
+        super().__setattr__(name, value)
 
     def load_model(self, device: str) -> Any:
         """Return the `model` of `compute`. It is called once in each worker.

@@ -14,6 +14,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from operator import methodcaller
@@ -179,6 +180,16 @@ class ComputeThread:
         self._latest = None
 
 
+_overlapping_thread: ContextVar[ComputeThread | None] = ContextVar("overlapping_thread", default=None)
+
+
+def wait_for_previous_compute() -> None:
+    """Within `read`, wait until the previous video or segment is computed. Elsewhere, do nothing."""
+    thread = _overlapping_thread.get()
+    if thread is not None:
+        thread.wait()
+
+
 class VideoPipeline:
     """Extracts one source: call `read` while it is open, and then `finish`, which returns any error.
 
@@ -241,7 +252,11 @@ class VideoPipeline:
         with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
             start = video.start_seconds
             end = video.end_seconds
-            inputs = self._extractor.call_read(video, self._source.location)
+            token = _overlapping_thread.set(self._thread)
+            try:
+                inputs = self._extractor.call_read(video, self._source.location)
+            finally:
+                _overlapping_thread.reset(token)
             compute = partial(self._compute, inputs, segment, start, end)
             is_streamed = isinstance(inputs, Iterator | VideoReader)  # `compute` then needs the open video
             if self._thread is None or is_streamed:
