@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import torch
 
+from support.media_files import gray_frames, write_video
 from video_features import SettingsError, convert, extract, load_features, plan, status
 from video_features.outputs.formats import find_format, pt
 
@@ -143,3 +144,19 @@ def test_recipe_for_a_model_file_writes_tensors(model: str) -> None:
     both = torch.load("out/mine/both/a.pt")
     assert torch.load("out/mine/a.pt").tolist() == both["x"].tolist() == COLORS.tolist()
     assert torch.load("out/mine/a.pth").tolist() == both["y"].tolist() == IDS.tolist()
+
+
+@pytest.mark.parametrize("action", ["overwrite", "prune"])
+def test_only_our_own_pt_files_are_removed(action, tmp_path, installed_families):
+    videos, out = tmp_path / "videos", tmp_path / "out"
+    videos.mkdir()
+    paths = [write_video(videos / f"{name}.mp4", gray_frames(count)) for count, name in enumerate("abc", 3)]
+    extract(videos, "colour", output=out).run()
+    extract(paths[1], "colour", output=out, format="pt").run()
+    torch.save(torch.zeros(3), out / "colour" / "a_colour.pt")
+    assert (out / "colour" / "b_colour.pt").exists()
+    if action == "prune":
+        paths[0].unlink()
+        paths[1].unlink()
+    extract(videos, "colour", output=out, fps=None if action == "prune" else 50, **{action: True}).run()
+    assert [path.name for path in out.rglob("*.pt")] == ["a_colour.pt"]

@@ -21,6 +21,7 @@ from .provenance import OutputMetadata, Provenance
 
 SHORTENED_STEM_BYTES = 150  # leaves room for a digest, a time range and the longest suffix
 DIGEST_DIGITS = 8
+BUNDLE_KEYS_BYTES = 1 << 16  # the keys of a bundle come before its values
 TIME_KEYS = ("timestamps_ms", "end_timestamps_ms")
 
 
@@ -117,6 +118,19 @@ def list_array_endings(keys: Iterable[str], feature: str, format: Format | Datas
     if isinstance(format, BundleFormat):
         return [f"_{feature}{format.suffix}"]
     return [f"_{key}{format.suffix}" for key in keys]
+
+
+def is_foreign_bundle(storage: Storage, name: str) -> bool:
+    """Return whether a file is a user's own, such as the `a_clip.pt` that a script has made of `a_clip.npy`."""
+    bundles = (format for format in list_array_formats() if isinstance(format, BundleFormat))
+    if not any(name.endswith(format.suffix) for format in bundles):
+        return False
+    try:
+        with storage.open(name) as file:
+            head = file.read(BUNDLE_KEYS_BYTES)
+    except FileNotFoundError:
+        return False
+    return not all(key.encode() in head for key in TIME_KEYS)
 
 
 def check_characters(name: str, storage: Storage) -> None:

@@ -27,7 +27,7 @@ from ..storage.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
-from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, list_array_endings
+from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
@@ -281,7 +281,8 @@ class FileSink:
         if not self._overwrite:
             return replaced  # keep the arrays, which another tool may have written
         previous_keys = previous.arrays if previous else ()
-        return replaced | paths.list_all_formats({*metadata.arrays, *previous_keys})
+        possible = paths.list_all_formats({*metadata.arrays, *previous_keys})
+        return replaced | {name for name in possible if not is_foreign_bundle(self.storage, name)}
 
 
 def _is_foreign_json(content: object) -> bool:

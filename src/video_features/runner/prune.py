@@ -13,6 +13,7 @@ from ..media.video_spec import Video
 from ..messages import Message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
+from ..outputs.file_names import is_foreign_bundle
 from ..outputs.formats import DatasetFormat
 from ..outputs.readers.dataset_outputs import DatasetOutput
 from ..outputs.readers.output_folder import OutputFolder
@@ -98,7 +99,7 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         if current is None or current.to_metadata().source != output.stored_metadata.source:  # or has just done so
             return
         for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):
-            paths = [folder.path(name) for name in names]
+            paths = [path for path in map(folder.path, names) if not is_foreign_bundle(storage, path)]
             storage.remove(paths)
             if storage.has_fast_size:
                 kept = [path for path in paths if storage.size(path) is not None]

@@ -54,7 +54,7 @@ class _History:
     returned_by: dict[str, torch.Size] = field(default_factory=dict)  # submodules, with the shape of their output
 
 
-class PoolingFinder(PositionTracker):
+class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
     def __init__(self, model: nn.Module, batch: Any) -> None:
         super().__init__(model, batch)
         self._run_model = partial(model, batch)

@@ -57,7 +57,7 @@ def _count_leading_axes(selection: OutputSelection) -> int:
 
 def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection) -> LayerTokens:
     """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it."""
-    by_input = output.unflatten(layout.batch_axis, (-1, layout.fold)).movedim(layout.batch_axis, 0)
+    by_input = torch.unflatten(output, layout.batch_axis, (-1, layout.fold)).movedim(layout.batch_axis, 0)
     channel_axis = 1 + layout.channel_axis % output.dim()
     tokens = by_input.movedim(channel_axis, -1).flatten(1, -2)  # (B, n, D)
     if not layout.grid:
