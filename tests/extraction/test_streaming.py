@@ -163,6 +163,15 @@ def test_setting_that_needs_the_length(options):
     check_joined(list(extractor.iter_extract(FRAMES, source_fps=10)), whole)
 
 
+def test_middle_of_a_segment_needs_the_length(tmp_path):
+    table = tmp_path / "segments.csv"
+    table.write_text("path,start_seconds,end_seconds\narray,0,9\n")
+    extractor = load("clips", stack_size=1, step_size=1, segments=table, per="shot-middle")
+    assert extractor.extract(iter(FRAMES[:5]), source_fps=1).embeddings.tolist() == [[2]]
+    with pytest.raises(SettingsError, match=r"per=.* needs the whole length"):
+        next(extractor.iter_extract(iter(FRAMES), source_fps=1))
+
+
 def test_time_range_ends_an_endless_source():
     pieces = load("clips").iter_extract(Video(itertools.cycle(FRAMES), 0.4, 0.8, "door"), source_fps=10)
     assert [(piece.name, piece.embeddings.tolist()) for piece in pieces] == [("door", [[4, 5, 6, 7]])]

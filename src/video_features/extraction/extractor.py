@@ -436,9 +436,7 @@ class Extractor:
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""
-        _, reduction = get_segmentation_settings(self.settings)
-        needs_middle = reduction == "middle" or (reduction is not None and self.predicts)
-        if needs_middle or getattr(self.settings, "extraction_total", None):
+        if _needs_middle(self) or getattr(self.settings, "extraction_total", None):
             return False
         sampler = self.sampler(source)
         return type(sampler) is FrameSampler and sampler.track is follower.track
@@ -557,7 +555,15 @@ def _takes_whole_video(extractor: Extractor) -> bool:
 
 def _find_need_for_length(extractor: Extractor) -> Setting | str | None:
     """Return the model or the setting that rules out a live source."""
-    return extractor.name if _takes_whole_video(extractor) else find_setting_that_needs_length(extractor.settings)
+    if _takes_whole_video(extractor):
+        return extractor.name
+    return find_setting_that_needs_length(extractor.settings, needs_middle=_needs_middle(extractor))
+
+
+def _needs_middle(extractor: Extractor) -> bool:
+    """Return whether a segment's embedding or its predictions are those of its middle."""
+    _, reduction = get_segmentation_settings(extractor.settings)
+    return reduction == "middle" or (reduction is not None and extractor.predicts)
 
 
 def _is_live(source: object) -> TypeGuard[FrameIterator | Pipe]:

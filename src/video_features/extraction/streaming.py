@@ -26,13 +26,13 @@ READ_AHEAD_SAMPLES = 8
 PATIENCE_SECONDS = 0.002  # a producer that takes longer for its next frame is not waited for
 
 
-def find_setting_that_needs_length(settings: FeatureSettings) -> Setting | None:
+def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: bool) -> Setting | None:
     """Return a setting with which no time step is known before the whole source has been read."""
     names = [name for name in ("extraction_total", "steps", "keyframes") if is_set(settings, name)]
     segments = get_shared(settings, "segments")
     if segments in SEGMENTING_FEATURES:
         names.append("segments")
-    if segments is None and is_set(settings, "per"):
+    if is_set(settings, "per") and (segments is None or needs_middle):  # the source may end within a segment
         names.append("per")
     if getattr(settings, "channels", None) == "loudest":
         names.append("channels")
