@@ -10,12 +10,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from click.testing import CliRunner
 
 import video_features as vf
 from support.archives import write_archive
 from support.media_files import tones, write_audio, write_video
 from support.numbered_frames import cut_before, numbered, read_index
 from support.platforms import require
+from video_features.cli.main import cli
 from video_features.models.base import VideoModel
 from video_features.outputs.formats import list_short_format_names
 from video_features.settings import VideoModelSettings, setting
@@ -219,6 +221,14 @@ def test_keys_cannot_overwrite_the_file_of_another_video():
 def test_setting_without_an_effect_is_refused(settings):
     with pytest.raises(vf.SettingsError, match=next(iter(settings))):
         vf.load(Numbers, **settings)
+
+
+@pytest.mark.parametrize(("name", "value"), [("fps", "1"), ("every", "1s"), ("per", "shot")])
+def test_sampling_option_is_not_taken_for_a_typo(name, value):
+    with pytest.raises(vf.SettingsError, match=f"{name} does not apply to numbers: a VideoModel's own code"):
+        vf.load(Numbers, **{name: value})
+    result = CliRunner().invoke(cli, ["extract", "count.py", "v", f"--{name}", value])
+    assert f"--{name} does not apply to count" in result.stderr
 
 
 def test_each_segment_is_read_separately(monkeypatch):

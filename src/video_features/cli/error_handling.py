@@ -33,7 +33,7 @@ from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import explain_missing_setting
-from ..settings.shared import SAMPLING_GROUPS, get_group
+from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 
 log = logging.getLogger(__name__)
 
@@ -247,6 +247,9 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
             if len(owners) > MAX_NAMED_FEATURES:
                 others += " and others"
             return f"{option} is a setting of {others}, but not of {feature}; see `{see}`"
+    is_sampling_option = get_group(setting) in (Group.RATE, Group.SEGMENTS, *SAMPLING_GROUPS)
+    if is_extract and is_sampling_option and all(param.name != setting for param in context.command.params):
+        return f"{option} does not apply to {feature}; see `{see}`"
     visible = [param for param in context.command.params if not getattr(param, "hidden", True)]
     names = (name for param in visible for name in param.opts if name.startswith("--"))
     return unknown_name_message("option", option, [*names, "--help"], see=see)

@@ -19,6 +19,7 @@ from ..storage.locations import Location, parse_location
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .validation import get_type_hints, literal_values, union_members, unknown_name_message
+from .video_model_settings import UNSUPPORTED_SETTINGS, VideoModelSettings
 from .yaml_values import QuotedString, RawMapping
 
 log = logging.getLogger(__name__)
@@ -303,6 +304,9 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, main_parts):
         if name not in names:
+            if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:
+                cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)
+                raise SettingsError(cause, hints=["remove it"])
             see = f"video-features config {owner}"
             unknown = unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see)
             raise SettingsError(explain_missing_setting(name, owner) or unknown)

@@ -12,11 +12,11 @@ from .visual_settings import VisualSettings
 _OF_READING = set(list_settings(Group.DECODING, Group.RENDERING, Group.REGION)) - {"gaps"}  # which samplers apply
 SUPPORTED_SETTINGS = {*_OF_READING, "decoder", "weights", "runtime", "dtype", "segments"}
 _INHERITED = (*fields(VisualSettings), *fields(AudioSettings))
-_UNSUPPORTED = [field.name for field in _INHERITED if field.name not in SUPPORTED_SETTINGS]
+UNSUPPORTED_SETTINGS = [field.name for field in _INHERITED if field.name not in SUPPORTED_SETTINGS]
 
 
 @dataclass(frozen=True, kw_only=True)
-class VideoModelSettings(VisualSettings, AudioSettings, without=_UNSUPPORTED):
+class VideoModelSettings(VisualSettings, AudioSettings, without=UNSUPPORTED_SETTINGS):
     """Settings of a `VideoModel`. Derive from it to add your own."""
 
     runtime: Literal["auto", "torch"] = setting(
