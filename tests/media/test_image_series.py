@@ -83,6 +83,13 @@ def test_timecodes_and_fractions_are_one_video(form: str, minors: tuple[int, ...
         assert source.video.end_seconds == 2
 
 
+def test_second_and_frame_are_one_video_with_a_warning(tmp_path: Path) -> None:
+    write_images(tmp_path, (f"{second}.{frame}.png" for second in (1, 2) for frame in range(4)))
+    with open_source(tmp_path, fps=4) as source:
+        assert source.video.end_seconds == 2
+        assert "1.%d.png, 2.%d.png" in source.warnings.texts()[0]
+
+
 def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
     for name in ("run", "walk"):
         write_images(tmp_path / "raw" / name, ["img_1.png", "img_2.png", "flow_1.png", "flow_2.png", "flow_3.png"])

@@ -175,7 +175,7 @@ def to_binary_file(file: AvInput) -> IO[bytes]:
     if isinstance(file, SubfileUrl):
         return file.file.open()
     if isinstance(file, str):
-        return Path(file.removeprefix("file:")).open("rb", SMALL_BUFFER_BYTES)
+        return Path(file.removeprefix("file:")).open("rb", buffering=SMALL_BUFFER_BYTES)
     file.seek(0)
     return file
 

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
 SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
+# The template of 1.0.png, 1.1.png … may be one second of a video. The keys of WebDataset have more leading zeros.
+SECOND_AND_FRAME = re.compile(r"(t|frame_?|img_?)?(\d{1,4}|[1-9]\d+)\.%(02)?d\.\w+")
 MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
 MAX_LISTED_SAMPLES = 5  # a shard has thousands
 MAX_COMPARED_SERIES = 100
@@ -59,7 +61,8 @@ def compile_template(template: str) -> re.Pattern[str]:
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
     """Return the templates of the series that run side by side, longest first, or [] if the images are one video."""
-    if samples := _find_samples(names):
+    samples = find_samples(names)
+    if not all(map(SECOND_AND_FRAME.fullmatch, samples)):
         return samples
     series = [one for one in _iter_series(names) if len(one.numbers) > 1]
     if sum(len(one.numbers) for one in series) < len(names) / 2:  # names such as hashes form a few series by chance
@@ -72,7 +75,7 @@ def find_overlapping_series(names: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(templates))
 
 
-def _find_samples(names: Sequence[str]) -> list[str]:
+def find_samples(names: Sequence[str]) -> list[str]:
     """Return the first templates of several WebDataset samples. Unlike times, their numbers count from 0 or 1."""
     numbers = defaultdict[tuple[str, str], list[str]](list)
     for match in filter(None, map(SAMPLE_FRAME.fullmatch, names)):

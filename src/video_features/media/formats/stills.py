@@ -23,7 +23,7 @@ from ..archives.packed_video import MemberFile
 from ..checks.placeholders import describe_pointer_file
 from ..identity import Identity
 from ..image_folders import FolderImages, list_images
-from ..image_series import find_overlapping_series
+from ..image_series import find_overlapping_series, find_samples
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
@@ -178,8 +178,14 @@ class ImageFolder(Stills):
             if count > 1:
                 hints.append(Hint("{source_fps}, such as 25, reads the images as frames of one video"))
             raise MediaError(f"{identity.location}: {other_media} and {pluralize(count, 'image')}", hints=hints)
-        _check_one_series([image.name for image in self._images], identity.location)
+        names = [image.name for image in self._images]
+        _check_one_series(names, identity.location)
         super().__init__(len(self._images), identity, fps=fps, segment=segment)
+        if samples := find_samples(names):
+            self.warnings.add(
+                f"reading the series {samples[0]}, {samples[1]} and so on as the seconds of one video",
+                hints=[f"if each is a video, choose one as {identity.location}/{samples[0]}"],
+            )
         if other_media:
             self.warnings.add(
                 Message("{source_fps} is set, so reading the images and ignoring {}", other_media), hints=[hint]
