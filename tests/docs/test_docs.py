@@ -35,6 +35,7 @@ README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 WITH_EXAMPLES = [page for page in PAGES if blocks(page.read_text(encoding="utf-8"), "sh", "python")]
 WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
+WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs them with a file as the camera
 
 
 def get_page_id(page: Path) -> str:

@@ -1,5 +1,6 @@
 """Each script fragment of the guide "Reproduce a paper's features" gives the same array as the command after it."""
 
+import shlex
 import sys
 import wave
 from functools import partial
@@ -126,7 +127,7 @@ def run_file(script_globals, folder, tmp_path, monkeypatch):
     def run_section(title):
         (_, code), (_, shell) = blocks(SECTIONS[title], "python", "sh")
         assert len(code.splitlines()) <= 25
-        (words,) = commands(shell)
+        words = shlex.split(shell, comments=True)  # `commands` would replace the file
         Path(words[2]).write_text(code)
         assert run([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
         return {features.name: features for features in video_features.iter_features(tmp_path)}

@@ -1,5 +1,6 @@
 """`iter_extract`, and generators and gray frames as inputs."""
 
+import io
 import itertools
 import os
 import shutil
@@ -8,6 +9,7 @@ import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import PIL.Image
@@ -19,6 +21,7 @@ from starlette.testclient import TestClient
 
 import video_features
 from support import transparent_models
+from support.media_files import write_audio
 from support.numbered_frames import numbered
 from support.page_examples import import_example, read_example
 from video_features import MediaError, SettingsError, Video, extract, load
@@ -96,6 +99,17 @@ def test_pieces_equal_extract(data):
         for source in (frames, reuse_buffer(frames)):
             check_joined(list(extractor.iter_extract(source, source_fps=10, **given_range)), whole)
     check_joined([extractor.extract(reuse_buffer(frames), source_fps=10, **given_range)], whole)
+
+
+@settings(max_examples=10, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@given(count=st.integers(4000, 30_000), rate=st.sampled_from([8000, 22_050]), batch_size=st.integers(1, 5))
+def test_pieces_of_audio_equal_extract(count, rate, batch_size, tmp_path):
+    samples = np.random.default_rng(count).integers(-9000, 9000, (count, 1), np.int16)
+    path = write_audio(tmp_path / "a.wav", samples, rate=rate)
+    extractor = load("samples", batch_size=batch_size)
+    pipe = SimpleNamespace(read=io.BytesIO(path.read_bytes()).read)
+    for source in (path, pipe):
+        check_joined(list(extractor.iter_extract(source)), extractor.extract(path))
 
 
 def encode(arguments):
