@@ -184,7 +184,7 @@ def test_code_in_a_file_is_not_executed(repository: Repository, resnet: Features
             return os.mkdir, (str(tmp_path / "executed"),)
 
     output = repository.publish("code.pt", save_as_reference(RESNET_FEATURES, args=CreatesFolder()))
-    assert repository.check(replace(resnet, output=output)) == 1
+    assert repository.check(replace(resnet, output=output)) == 0  # the unused object is a placeholder
     assert not (tmp_path / "executed").exists()
 
 

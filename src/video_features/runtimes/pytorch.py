@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache, partial
@@ -28,6 +29,7 @@ PREPROCESSING_DEVICES = ("cuda",)  # these also preprocess frames, from many thr
 # Two threads that use such a device at once abort the process: https://github.com/pytorch/pytorch/issues/197805
 NOT_THREAD_SAFE = ("mps",)
 DTYPES = dict(zip(PRECISIONS, (torch.float32, torch.bfloat16, torch.float16), strict=True))
+LAYOUT_ERROR = re.compile(r"view|stride|contiguous")  # PyTorch has no exception class for it
 CHANNELS_LAST_FORMATS = {4: torch.channels_last, 5: torch.channels_last_3d}
 
 
@@ -94,7 +96,7 @@ class TorchRuntime:
             try:
                 return self._run_batch(method, batch)
             except RuntimeError as error:
-                if not self._is_channels_last or is_out_of_memory(error):
+                if not self._is_channels_last or not LAYOUT_ERROR.search(str(error)):
                     raise
                 log.debug("Retrying without channels-last, which `Tensor.view` may not support: %s", error)
             self._undo_channels_last()
