@@ -106,7 +106,7 @@ def check_finite(state: Mapping[str, torch.Tensor], path: Path) -> None:
 def _is_finite(tensor: torch.Tensor) -> bool:
     import torch
 
-    if not (tensor.is_floating_point() or tensor.is_complex()) or not tensor.numel():
+    if tensor.is_meta or not (tensor.is_floating_point() or tensor.is_complex()) or not tensor.numel():
         return True
     if tensor.is_complex():
         tensor = torch.view_as_real(tensor)
@@ -118,7 +118,7 @@ def _is_finite(tensor: torch.Tensor) -> bool:
 
 def _is_mask(buffer: torch.Tensor) -> bool:
     """Whether a model is built with infinity in this buffer, as in a causal mask."""
-    return not buffer.is_meta and not _is_finite(buffer) and not buffer.isnan().any()
+    return not _is_finite(buffer) and not buffer.isnan().any()
 
 
 @legacy_fields({"networks": "models"})
