@@ -72,7 +72,7 @@ def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection)
     else:
         raise SettingsError("the number of tokens changes between inputs", hints=["give the inputs a fixed length"])
     if selection.pool in ("tokens", "step"):
-        patches = patches.unflatten(1, (-1, *layout.grid[1:]))  # the length of audio may vary
+        patches = torch.unflatten(patches, 1, (-1, *layout.grid[1:]))  # the length of audio may vary
     return LayerTokens(patches)
 
 
