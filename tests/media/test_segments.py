@@ -358,8 +358,7 @@ def swapped(packet: av.Packet) -> None:
 def test_faulty_timestamps_fall_back_to_a_full_decode(folder: Path, decoded: dict[str, int]) -> None:
     path = written(folder / "swapped.mp4", change=swapped)
     (whole,) = extracted(path, None, frames(folder))
-    # After the first wrong timestamp, decoding times are used, as in FFmpeg.
-    assert (whole.start_seconds * 25).round(6).tolist() == [0, 1, 2, 4, 4, *range(5, COUNT)]
+    assert (whole.start_seconds * 25).round(6).tolist() == list(range(COUNT))  # as before the swaps
     decoded.update(video=0)
     segment = Segment(Fraction("2.19"), Fraction("2.6"))
     (found,) = extracted(path, segment, frames(folder))
@@ -588,3 +587,10 @@ def test_damage_and_truncation_outside_the_segment_are_ignored(
     for segment in (late, later):
         with pytest.raises(MediaError, match=r"broken\.mp4: truncated: it ends at 2\.[89]\d s of the declared 4\.00 s"):
             extracted(tmp_path / "broken.mp4", segment, every)
+
+
+@pytest.mark.parametrize("threads", [1, 2, 8])
+def test_repaired_timestamps_do_not_depend_on_decoder_threads(tmp_path: Path, threads: int) -> None:
+    with open_source(written(tmp_path / "a.mp4", change=swapped)) as source:
+        source.video.stream.codec_context.thread_count = threads
+        assert [frame.seconds * 25 for _, frame in source.samples([source.video])] == list(range(COUNT))

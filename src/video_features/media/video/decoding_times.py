@@ -39,17 +39,18 @@ class DecodingTimes:
         self._may_be_packed = lacks_pts and codec == "mpeg4" and has_b_frames
         self._follows_packets = self.uses_dts or (has_b_frames and codec in FREELY_REORDERED_CODECS)
         self._packets = deque[_Packet](maxlen=MAX_DELAYED_FRAMES)
+        self._is_recording = self._follows_packets
         self._delay: int | None = None  # in packets
         self._last_number: int | None = None  # of the packet whose time the latest frame took
         self._last_ticks = -1  # of the latest frame of a packed stream
         self._packets_per_frame = 1  # 2 if each is a field
 
     def add_packet(self, pts: int | None, dts: int | None) -> None:
-        if not self._follows_packets:
+        if not self._is_recording:
             return
         previous = self._packets[-1] if self._packets else None
         if pts is None or (previous is not None and pts <= previous.pts and not self.uses_dts):
-            self._follows_packets = False  # the PTS are real, or missing
+            self._is_recording = False  # the PTS are real, or missing
         else:
             self._packets.append(_Packet(0 if previous is None else previous.number + 1, pts, dts))
 
@@ -73,6 +74,10 @@ class DecodingTimes:
     def _take_packet(self, pts: int | None, dts: int | None) -> _Packet | None:
         """Going by the decoder's delay, and not by a count of frames, survives packets that yield no frame."""
         latest = next((packet for packet in reversed(self._packets) if dts is not None and packet.dts == dts), None)
+        if latest is None and not self._is_recording:
+            # Not sooner: how far the packets are ahead of the frames depends on the number of decoder threads.
+            self._follows_packets = False
+            return None
         if self._last_number is None:
             number = next((packet.number for packet in self._packets if packet.pts == pts), None)
             if number is None:
