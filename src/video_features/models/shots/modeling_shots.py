@@ -10,7 +10,7 @@ from pathlib import Path
 
 import torch
 from torch import Tensor, nn
-from torch.nn.functional import avg_pool3d, normalize, pad, relu
+from torch.nn.functional import conv3d, normalize, pad, relu
 
 from ...extraction.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
@@ -59,8 +59,11 @@ class StackedDdcnn(nn.Module):
         self.DDCNN = nn.ModuleList([DilatedDcnn(channels_in, channels), DilatedDcnn(channels, channels)])
 
     def forward(self, x: Tensor) -> Tensor:
-        x = relu(self.DDCNN[0](x))
-        return avg_pool3d(x + relu(self.DDCNN[1](x)), (1, 2, 2))
+        x = self.DDCNN[0](x).relu_()  # in place: allocating maps of this size is slow
+        x = self.DDCNN[1](x).relu_().add_(x)
+        # Average pooling as a convolution, which unlike `avg_pool3d` keeps the channels last in memory.
+        channels = x.shape[1]
+        return conv3d(x, x.new_full((channels, 1, 1, 2, 2), 1 / 4), stride=(1, 2, 2), groups=channels)
 
 
 class DilatedDcnn(nn.Module):
@@ -76,6 +79,7 @@ class DilatedDcnn(nn.Module):
         self.bn = nn.BatchNorm3d(channels, eps=1e-3)
 
     def forward(self, x: Tensor) -> Tensor:
+        x = x.contiguous(memory_format=torch.channels_last_3d)  # or a CPU would reorder it in each convolution
         return self.bn(torch.cat([self.get_submodule(f"Conv3D_{d}.layers")(x) for d in DILATIONS], dim=1))
 
 
