@@ -18,6 +18,7 @@ from openvino.frontend import FrontEndManager
 from openvino.frontend.pytorch.fx_decoder import TorchFXPythonDecoder
 from openvino.passes import ConstantFolding, Manager
 from torch import Tensor, nn
+from torch.fx import config as fx_config
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 from torch.overrides import TorchFunctionMode
 
@@ -108,6 +109,7 @@ def export_to_openvino(
         exclusive_forward(),
         limit_torch_threads(),
         torch.no_grad(),
+        _without_stack_traces(),
         only_errors_logged(*NOISY_LOGGERS),
         warnings.catch_warnings(),
     ):
@@ -131,6 +133,17 @@ def export_to_openvino(
     _rewrite_tanh_gelu(converted)
     _soften_attention_masks(converted)
     return converted, expected
+
+
+@contextmanager
+def _without_stack_traces() -> Iterator[None]:
+    """Record no Python stack for each traced operation, which takes a third of the tracing time."""
+    before = getattr(fx_config, "do_not_emit_stack_traces", False)  # older versions of PyTorch lack and ignore it
+    fx_config.do_not_emit_stack_traces = True
+    try:
+        yield
+    finally:
+        fx_config.do_not_emit_stack_traces = before
 
 
 @contextmanager

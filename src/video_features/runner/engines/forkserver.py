@@ -41,10 +41,10 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     # PyTorch, because no model metadata is cached and no model is converted yet. Not every model has metadata.
     is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
     uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
-    runtime = "openvino" if uses_openvino else "pytorch"
+    runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"
     modules = [f"{PACKAGE}.runner.engines.worker_loop"]
     if set(features) != {FEATURE_WITHOUT_MODEL}:
-        modules.append(f"{PACKAGE}.runtimes.{runtime}")
+        modules.append(f"{PACKAGE}.{runtime}")
     multiprocessing.set_forkserver_preload(modules)
     resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
     with signals_blocked(always=True):
