@@ -44,6 +44,7 @@ nav:
       - Speed and memory: speed.md
       - Analysis commands: commands.md
       - Python API: python.md
+      - Python reference: api.md
   - About:
       - Parity: parity.md
       - Alternatives: alternatives.md
@@ -74,24 +75,6 @@ exclude_docs: |
 hooks: [docs/generator/site_hook.py]
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [src]
-          options:
-            docstring_style: google
-            docstring_section_style: list # tables of four columns do not fit a phone
-            heading_level: 2
-            show_root_heading: true
-            show_root_full_path: false
-            show_source: false
-            show_signature_annotations: true
-            separate_signature: true
-            signature_crossrefs: true
-            members_order: source
-            filters: ["!^_"]
-            inherited_members: false
-            merge_init_into_class: false
 
 markdown_extensions:
   - admonition

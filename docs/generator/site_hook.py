@@ -7,7 +7,7 @@ from typing import Any
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
-from site_pages import generate_files, link_features, render_api, rewrite_links
+from site_pages import generate_files, link_features, rewrite_links
 
 from video_features.models import registry
 
@@ -28,11 +28,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
-    """Add site-only links and the API reference to the committed pages."""
+    """Add site-only links to the committed pages."""
     path = page.file.src_uri
     if path in generate_files():
         return markdown
     markdown = rewrite_links(markdown, "../" * (1 + path.count("/")))
-    if path == "python.md":
-        return f"{markdown}\n\n{render_api()}"
     return link_features(markdown) if path == "features/index.md" else markdown

@@ -1,4 +1,4 @@
-"""Generates the site's model pages, its API reference, and its copies of files outside docs/."""
+"""Generates the site's model pages, and its copies of files outside docs/."""
 
 from __future__ import annotations
 
@@ -10,13 +10,10 @@ from pathlib import Path
 from family_info import FamilyInfo
 from family_pages import render_page
 from figures import draw_flow_wheel, draw_spectrograms
-from tables import list_public_names
 
 from video_features.models import registry
 
 ROOT = Path(__file__).parents[2]
-# Classes of which only some members are public.
-MEMBERS = {"Extractor": ["extract", "iter_extract"], "Run": ["run"], "Video": ["location"]}
 # Files in the repository root, and their names on the site.
 ROOT_PAGES = {
     "README.md": "index.md",
@@ -42,16 +39,6 @@ def _iter_files() -> Iterator[tuple[str, str | bytes]]:
     for source, target in ROOT_PAGES.items():
         if (ROOT / source).is_file():
             yield target, rewrite_links((ROOT / source).read_text(encoding="utf-8"))
-
-
-def render_api() -> str:
-    """Return the mkdocstrings directives for all public names."""
-    return "\n\n".join(map(_format_directive, list_public_names())) + "\n"
-
-
-def _format_directive(name: str) -> str:
-    members = f"\n    options:\n      members: {MEMBERS[name]}" if name in MEMBERS else ""
-    return f"::: video_features.{name}{members}"
 
 
 def rewrite_links(text: str, to_root: str = "") -> str:

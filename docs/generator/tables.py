@@ -9,7 +9,6 @@ are readable without building the site.
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import re
 import sys
 from collections import Counter
@@ -17,11 +16,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import griffe
+from api_reference import render_api
 from command_reference import render_commands
 from family_info import EMPTY_CELL, FamilyInfo, describe_inputs, format_table
 
-import video_features
 from video_features._utils.model_catalog import ENTRIES
 from video_features._utils.option_names import preferred_option
 from video_features.models import registry
@@ -121,38 +119,6 @@ def _describe_window(info: FamilyInfo) -> str:
     return "; ".join(describe_inputs(extractor, stream) for stream in extractor.streams)
 
 
-def _format_item(name: str, description: str) -> str:
-    return f"- `{name}`: {' '.join(description.split())}"
-
-
-def _format_sections(sections: dict[str, list[str]]) -> str:
-    return "\n\n".join("\n".join([f"### {heading}", "", *items]) for heading, items in sections.items())
-
-
-def render_api() -> str:
-    """Return the list of public names: functions, then classes, then errors."""
-    items = []
-    for name in list_public_names():
-        documentation = inspect.getdoc(getattr(video_features, name)) or ""
-        items.append(_format_item(name, documentation.partition("\n\n")[0]))
-    return "\n".join(items)
-
-
-def render_fields() -> str:
-    """Return the attributes of the result classes, from their docstrings. docs/commands.md has those of `Pair`."""
-    sections = {}
-    for name in ("Outcome", "RunSummary", "Features", "Plan", "Comparison", "Score", "Duplicates"):
-        docstring = griffe.Docstring(inspect.getdoc(getattr(video_features, name)) or "")
-        for section in docstring.parse("google", warnings=False):
-            if section.kind is griffe.DocstringSectionKind.attributes:
-                sections[name] = [_format_item(each.name, each.description) for each in section.value]
-    return _format_sections(sections)
-
-
-def list_public_names() -> list[str]:
-    return sorted(video_features.__all__, key=lambda name: (name[0].isupper(), name.endswith("Error"), name))
-
-
 TABLES: dict[str, Callable[[], str]] = {
     "choices": render_choices,
     "gated": render_gated,
@@ -160,7 +126,6 @@ TABLES: dict[str, Callable[[], str]] = {
     "settings": render_settings,
     "commands": render_commands,
     "api": render_api,
-    "fields": render_fields,
 }
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import re
 import sys
 from dataclasses import fields
@@ -67,10 +69,17 @@ def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
     for name in FAMILIES:
         html = (tmp_path / "features" / name / "index.html").read_text(encoding="utf-8")
         assert all(f"<code>{field.name}</code>" in html for field in fields(registry.family(name).Settings))
-    api = (tmp_path / "python" / "index.html").read_text(encoding="utf-8")
-    assert "Parameters:" in api and "Attributes:" in api, "lists in docstrings must become tables"
-    for name in video_features.__all__:
-        assert re.search(rf'id="video_features\.(\w+\.)*{name}"', api), name
+    api = (tmp_path / "api" / "index.html").read_text(encoding="utf-8")
+    assert set(re.findall(r"<h2 [^>]*>(\w+)", api)) == set(video_features.__all__)
+
+
+def test_reference_has_the_parameters_of_every_function() -> None:
+    reference = (ROOT / "docs" / "api.md").read_text(encoding="utf-8")
+    signatures = dict(re.findall(r"^## (\w+)\n\n```py\n(.*?)\n```", reference, flags=re.MULTILINE | re.DOTALL))
+    for name in filter(str.islower, video_features.__all__):
+        (function,) = ast.parse(f"def {signatures[name]}: ...").body
+        documented = {node.arg for node in ast.walk(function) if isinstance(node, ast.arg)}
+        assert documented == set(inspect.signature(getattr(video_features, name)).parameters), name
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ class _ListedSpellings(list[str]):
 class AliasedOption(click.Option):
     """An option whose `aliases` are accepted by the parser but left out of `--help` and of shell completion.
 
-    Example:
+    Examples:
         @click.option("-o", "--output", cls=AliasedOption, aliases=("--save",))
     """
 

@@ -104,7 +104,7 @@ class Phrase:
 def join_words(words: Iterable[str]) -> str:
     """Join words into text, with spaces where their script has them.
 
-    Example:
+    Examples:
         ```python
         join_words(speech.between(60, 90).texts)
         ```

@@ -51,7 +51,7 @@ def convert(
     or does not match its checksum, fails without stopping the others. The copy follows videos that have moved, and
     keeps the former names of renamed ones. Segment exports list a renamed video once.
 
-    Example:
+    Examples:
         ```python
         for outcome in convert("features", "parquet", "features-parquet"):
             print(outcome.location, outcome.status)

@@ -95,7 +95,7 @@ def search(
     Embeddings are ranked by their exact cosine similarity to the query, which is embedded by the model that the saved
     metadata names. Each kind of query may be a list, and every query gets its own hits.
 
-    Example:
+    Examples:
         ```python
         for hit in search("index", "a dog jumps over a fence", top=5):
             print(hit.path, hit.start_seconds, hit.end_seconds, hit.score)

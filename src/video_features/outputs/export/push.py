@@ -33,7 +33,7 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     In an existing dataset card, only the description between two marker comments, the configs of these outputs and one
     tag are updated. Everything else is kept, except for comments in the YAML front matter.
 
-    Example:
+    Examples:
         ```python
         push("features", "hf://datasets/me/my-videos")
         ```

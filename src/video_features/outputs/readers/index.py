@@ -37,7 +37,7 @@ MAX_SINGLE_LOOKUPS = 100  # more names are matched against all videos at once
 def open_index(path: str | PathLike[str]) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
 
-    Example:
+    Examples:
         ```python
         index = open_index("features")
         video = index.find("a.mp4")

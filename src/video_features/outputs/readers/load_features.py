@@ -74,7 +74,7 @@ def load_features(
     Outputs of the reference tool, v-iashin/video_features, have no metadata. Their `record`, `source` and `model_name`
     are inferred from the file and folder names, and missing timestamps are NaN.
 
-    Example:
+    Examples:
         ```python
         features = load_features("output/clip/ViT-B_32/video_clip.npy")
         features = load_features("output", video="videos/video.mp4", feature="clip")  # the same
@@ -237,7 +237,7 @@ def iter_features(
     `name`, `source`, `feature`, `model_name`, `record` and `shapes` come from the metadata alone. The arrays are read
     on first access, which raises OutputError if they are damaged.
 
-    Example:
+    Examples:
         ```python
         for features in iter_features("output", "clip"):
             print(features.name, features.model_name, len(features))
