@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Literal, get_origin
 
 import griffe
 
@@ -12,7 +15,14 @@ import video_features
 SOURCE = Path(__file__).parents[2] / "src"
 LINE_LENGTH = 88  # a longer signature gets one line per parameter
 # Classes of which only some members are public.
-MEMBERS = {"Extractor": ["extract", "iter_extract"], "Run": ["run"], "Video": ["location"]}
+MEMBERS = {
+    "Extractor": ["extract", "iter_extract"],
+    "Run": ["run"],
+    "Video": ["location"],
+    "OutputIndex": ["videos", "features", "outputs", "find", "load"],
+}
+INTERNAL_MEMBERS = ("with_name", "with_warnings", "file_key", "get_spellings")
+CONSTRUCTED_CLASSES = ("Video", "SegmentRow", "SegmentTable")  # by users; the others are only returned
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
 
 
@@ -34,14 +44,17 @@ def render_api() -> str:
 def _describe_members(cls: griffe.Class) -> Iterator[str]:
     for name in MEMBERS.get(cls.name, cls.members):
         member = cls[name]
-        if not name.startswith("_") and member.docstring is not None:
+        is_public = not name.startswith("_") and name not in INTERNAL_MEMBERS
+        if is_public and member.docstring is not None:
             yield f"### {cls.name}.{name}"
             yield from _describe(member)
 
 
 def _describe(definition: griffe.Object) -> Iterator[str]:
-    if isinstance(definition, griffe.Function):
+    if definition.is_function or definition.name in CONSTRUCTED_CLASSES:
         yield f"```py\n{_format_signature(definition)}\n```"
+    elif definition.name.endswith("Error"):
+        yield f"```py\nclass {definition.name}({', '.join(map(str, definition.bases))})\n```"
     assert definition.docstring is not None, f"{definition.path} needs a docstring"
     sections = definition.docstring.parse(
         "google", warnings=False, returns_multiple_items=False, returns_named_value=False
@@ -50,7 +63,7 @@ def _describe(definition: griffe.Object) -> Iterator[str]:
         yield _format_section(section)
 
 
-def _format_signature(function: griffe.Function) -> str:
+def _format_signature(function: griffe.Function | griffe.Class) -> str:
     parameters: list[str] = []
     for parameter in function.parameters:
         if parameter.name in ("self", "cls"):
@@ -58,17 +71,31 @@ def _format_signature(function: griffe.Function) -> str:
         has_star = any(text.startswith("*") for text in parameters)
         if parameter.kind is griffe.ParameterKind.keyword_only and not has_star:
             parameters.append("*")
-        text = f"{parameter.name}: {parameter.annotation}"
+        text = f"{parameter.name}: {_expand_names(parameter.annotation, function.module)}"
         if parameter.kind in STARS:
             text = STARS[parameter.kind] + text
         elif parameter.default is not None:
-            text += f" = {parameter.default}"
+            text += f" = {_expand_names(parameter.default, function.module)}"
         parameters.append(text)
-    one_line = f"{function.name}({', '.join(parameters)}) -> {function.returns}"
+    returns = f" -> {function.returns}" if function.is_function else ""
+    one_line = f"{function.name}({', '.join(parameters)}){returns}"
     if len(one_line) <= LINE_LENGTH:
         return one_line
     lines = "".join(f"    {text},\n" for text in parameters)
-    return f"{function.name}(\n{lines}) -> {function.returns}"
+    return f"{function.name}(\n{lines}){returns}"
+
+
+def _expand_names(expression: object, module: griffe.Module) -> str:
+    """Replace the names of constants and of `Literal` aliases with their values."""
+    variables = vars(sys.modules[module.path])
+
+    def expand(name: re.Match[str]) -> str:
+        value = variables.get(name[0])
+        if isinstance(value, int | float | str) or get_origin(value) is Literal:
+            return repr(value).removeprefix("typing.")
+        return name[0]
+
+    return re.sub(r"\b[A-Z]\w+", expand, str(expression))
 
 
 def _format_section(section: griffe.DocstringSection) -> str:

@@ -190,7 +190,7 @@ def extract(
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
-        per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
+        per: Keep the mean embedding of each shot, spoken sentence or video; with "-middle", the middle embedding.
         pool: How tokens or feature maps are pooled. Each feature supports some choices.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.
@@ -344,7 +344,7 @@ def load(
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
-        per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
+        per: Keep the mean embedding of each shot, spoken sentence or video; with "-middle", the middle embedding.
         pool: How tokens or feature maps are pooled. Each feature supports some choices.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.

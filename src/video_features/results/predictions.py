@@ -29,7 +29,13 @@ class ClassScore:
 
 @dataclass(frozen=True)
 class Prediction:
-    """The top classes of one time step, best first, and the step's time range in seconds."""
+    """The top classes of one time step.
+
+    Attributes:
+        start_seconds: The start of the step.
+        end_seconds: Its end.
+        classes: Best first, each with its `label`, `logit` and `probability`.
+    """
 
     start_seconds: float
     end_seconds: float

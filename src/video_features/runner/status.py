@@ -78,8 +78,8 @@ class Status:
         not_applicable: The number of videos without the video or audio track that the feature needs.
         damaged: The location and cause of each damaged output. These videos count as `left`.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
-        is_total_known: False while a Ray run has not reached the end of its list, or a run that of a compressed
-            archive. `videos` and `left` are then lower bounds.
+        is_total_known: False while a run is still finding videos, in a compressed archive or in a list on Ray.
+            `videos` and `left` are then lower bounds.
     """
 
     feature: str

@@ -46,7 +46,7 @@ def open_index(path: str | PathLike[str]) -> OutputIndex:
         ```
 
     Args:
-        path: The `output_path` of one or more runs, or a folder inside it, in any format. A local path or a URL.
+        path: The `output` of one or more runs, or a folder inside it, in any format. A local path or a URL.
 
     Raises:
         OutputError: The folder does not exist or cannot be read.

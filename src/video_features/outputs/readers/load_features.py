@@ -244,7 +244,7 @@ def iter_features(
         ```
 
     Args:
-        folder: The `output_path` of a run, or a folder inside it. A local path or an object storage URL.
+        folder: The `output` of a run, or a folder inside it. A local path or an object storage URL.
         feature: Yield only this feature, model or well-known name, as in `load_features`. Warns if it matches several
             models. By default, all features.
         to: "numpy" or "torch", as in `load_features`.
