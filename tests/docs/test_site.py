@@ -79,7 +79,8 @@ def test_reference_has_the_parameters_of_every_function() -> None:
     for name in filter(str.islower, video_features.__all__):
         (function,) = ast.parse(f"def {signatures[name]}: ...").body
         documented = {node.arg for node in ast.walk(function) if isinstance(node, ast.arg)}
-        assert documented == set(inspect.signature(getattr(video_features, name)).parameters), name
+        without_legacy_keywords = inspect.unwrap(getattr(video_features, name))
+        assert documented == set(inspect.signature(without_legacy_keywords).parameters), name
 
 
 @pytest.mark.slow
