@@ -79,8 +79,9 @@ def test_reference_has_the_parameters_of_every_function() -> None:
     for name in filter(str.islower, video_features.__all__):
         (function,) = ast.parse(f"def {signatures[name]}: ...").body
         documented = {node.arg for node in ast.walk(function) if isinstance(node, ast.arg)}
-        without_legacy_keywords = inspect.unwrap(getattr(video_features, name))
-        assert documented == set(inspect.signature(without_legacy_keywords).parameters), name
+        code = inspect.unwrap(getattr(video_features, name)).__code__  # its signature also has legacy keywords
+        names, *variadic_names = inspect.getargs(code)
+        assert documented == {*names, *variadic_names} - {None}, name
 
 
 @pytest.mark.slow
