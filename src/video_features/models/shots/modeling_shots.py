@@ -79,7 +79,8 @@ class DilatedDcnn(nn.Module):
         self.bn = nn.BatchNorm3d(channels, eps=1e-3)
 
     def forward(self, x: Tensor) -> Tensor:
-        x = x.contiguous(memory_format=torch.channels_last_3d)  # or a CPU would reorder it in each convolution
+        if x.device.type == "cpu":  # or each convolution would reorder it
+            x = x.contiguous(memory_format=torch.channels_last_3d)
         return self.bn(torch.cat([self.get_submodule(f"Conv3D_{d}.layers")(x) for d in DILATIONS], dim=1))
 
 
