@@ -20,6 +20,7 @@ from video_features.cli.extract import CLI_DEFAULTS
 from video_features.cli.main import cli
 from video_features.errors import SettingsError
 from video_features.models import registry
+from video_features.models.base import VideoModel
 from video_features.runner.request import Request
 from video_features.settings import RunSettings
 from video_features.settings.config_files import ConfigSnapshot, read_config
@@ -74,6 +75,42 @@ def test_a_template_is_written_once(tmp_path: Path) -> None:
     again = run("config", "r21d", "--output", file)
     assert again.exit_code != 0 and f"{file}: already exists; remove it, or give another --output" in again.stderr
     assert "unknown feature 'r21': did you mean r21d?" in run("config", "r21").stderr
+
+
+MODEL_FILE = """
+from video_features.models.base import VideoModel
+
+class Mine(VideoModel):
+    name = "mine"
+
+    def read(self, video): ...
+
+    def compute(self, model, inputs): ...
+"""
+
+
+@pytest.mark.parametrize("feature", ["r21d", "siglip", "model.py", "model.py:Mine"])
+def test_unknown_setting_suggests_a_command_that_works(feature, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    written(tmp_path / "model.py", MODEL_FILE)
+    written(tmp_path / "run.yaml", "zzzzz: 1")
+    with pytest.raises(SettingsError) as error:
+        extract("a.mp4", feature, zzzzz=1)
+    for message in (str(error.value), run("extract", feature, "a.mp4", "--config", "run.yaml").stderr):
+        (argument,) = re.findall(r"see `video-features config (.*)`", message)
+        assert "#device:" in run("config", argument.strip("'\"")).stdout
+
+
+def test_unknown_setting_of_a_model_in_memory_suggests_no_command():
+    class Mine(VideoModel):
+        name = "mine"
+
+        def read(self, video): ...
+
+        def compute(self, model, inputs): ...
+
+    with pytest.raises(SettingsError, match=r"unknown setting of mine 'zzzzz'$"):
+        extract("a.mp4", Mine, zzzzz=1)
 
 
 def resolved(file: Path, features: list[str], **given: Any) -> Any:

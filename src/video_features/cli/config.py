@@ -23,7 +23,7 @@ from ..messages import Message, to_message
 from ..models import registry
 from ..models.custom.arguments import open_features
 from ..models.custom.model_file import check_not_a_model_file, is_model_file
-from ..models.lookup import Selection, is_input_path, resolve_settings, select_all
+from ..models.lookup import Selection, format_config_command, is_input_path, resolve_settings, select_all
 from ..runner.request import Request, check_setting_name, merge_settings
 from ..settings.config_files import (
     FEATURE_KEY,
@@ -162,13 +162,15 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
         parsed = parse_config(values, features)
     except SettingsError as error:
         raise SettingsError(f"{where}: {error}") from error
+    selections = select_all(features or parsed.features)
     known = {}
-    for name, (feature, _) in select_all(features or parsed.features).items():
+    for name, (feature, _) in selections.items():
         known[name] = get_setting_names(registry.family(feature).Settings)
         if any(key.startswith(f"{feature}.") for key in parsed.settings):
             known[feature] = known[name]
+    other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
     for name in parsed.settings:
-        check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY))
+        check_setting_name(name, known, where, also=other_keys, see=format_config_command(selections))
     return parsed
 
 

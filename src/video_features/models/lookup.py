@@ -55,6 +55,16 @@ def list_names() -> list[str]:
     return sorted({*registry.names(), *WELL_KNOWN})
 
 
+def format_config_command(selections: Mapping[str, Selection]) -> str:
+    """Return the command that lists the settings of these features, or "" if one is a model in memory."""
+    arguments = []
+    for name, (feature, _) in selections.items():
+        arguments.append(feature.file if isinstance(feature, CustomFeature) else name)
+    if not all(arguments):
+        return ""
+    return shell_quote("video-features", "config", ",".join(arguments))
+
+
 def resolve_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], base: Container[str] = ()
 ) -> dict[str, Any]:

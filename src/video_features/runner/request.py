@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
 from ..models.custom.base import CustomFeature
-from ..models.lookup import Selection, resolve_settings, select_all
+from ..models.lookup import Selection, format_config_command, resolve_settings, select_all
 from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, VideoModelSettings, unknown_name_message
@@ -80,8 +80,7 @@ class Request:
             settings = _apply_recipe(recipe, selections, settings)
         settings = resolve_settings(selections, settings)
         _check_model_is_used(selections, settings)
-        classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
-        run, by_name = _split_settings(classes, settings)
+        run, by_name = _split_settings(selections, settings)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
         feature_by_name = {
@@ -160,7 +159,7 @@ def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings:
     recipe_settings = recipe.settings_for(list(features))
     known = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
-        check_setting_name(key, known, f"recipe {settings['recipe']}")
+        check_setting_name(key, known, f"recipe {settings['recipe']}", see=format_config_command(selections))
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
     classes = [family(feature).Settings for feature in features.values()]
@@ -217,13 +216,16 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
     return {**kept, **given}
 
 
-def check_setting_name(name: str, known: Mapping[str, Sequence[str]], where: str, also: Iterable[str] = ()) -> None:
+def check_setting_name(
+    name: str, known: Mapping[str, Sequence[str]], where: str, also: Iterable[str] = (), *, see: str = ""
+) -> None:
     """Raise SettingsError unless `name` is a run setting, a feature setting, or `feature.setting`.
 
     Args:
         known: The setting names of each extractor or feature.
         where: The name of the file, for the error message.
         also: Further valid names.
+        see: A command that lists the settings.
     """
     owner, setting = split_setting_name(name, known)
     allowed = known.get(owner, ())
@@ -231,15 +233,15 @@ def check_setting_name(name: str, known: Mapping[str, Sequence[str]], where: str
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
     if known and setting not in allowed:
-        see = f"video-features config {','.join(known)}"
         message = unknown_name_message(f"setting of {owner}", setting, dict.fromkeys(allowed), see=see)
         raise SettingsError(f"{where}: {message}")
 
 
 def _split_settings(
-    classes: Mapping[str, type[Any]], settings: Mapping[str, Any]
+    selections: Mapping[str, Selection], settings: Mapping[str, Any]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
-    """Return the run's settings and each extractor's, given each extractor's settings class."""
+    """Return the run's settings and each extractor's."""
+    classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
     run = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
     shared: dict[str, Any] = {}
     values: dict[str, dict[str, Any]] = {name: {} for name in classes}
@@ -268,7 +270,8 @@ def _split_settings(
             values[feature].setdefault(name, shared[name])
     by_name = {}
     for name, cls in classes.items():
-        parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES)
+        see = format_config_command({name: selections[name]})
+        parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES, see=see)
         by_name[name] = keep_given_settings(parsed, values[name])
     return parse_settings(RunSettings, run, owner="the run"), by_name
 

@@ -284,12 +284,15 @@ def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
     return field.metadata.get("parts", ())
 
 
-def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Iterable[str] = ()) -> T:
+def parse_settings(
+    cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Iterable[str] = (), see: str = ""
+) -> T:
     """Build a settings object from values that may be command-line strings.
 
     Args:
         owner: Whose settings these are, for error messages.
         extra_names: Further names to suggest for a misspelled one.
+        see: A command that lists the settings.
 
     Raises:
         SettingsError: A name is unknown, or a value is invalid.
@@ -307,7 +310,6 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
             if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:
                 cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)
                 raise SettingsError(cause, hints=["remove it"])
-            see = f"video-features config {owner}"
             unknown = unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see)
             raise SettingsError(explain_missing_setting(name, owner) or unknown)
         field, _, part = name.partition(".")
