@@ -27,6 +27,7 @@ from support.network_guard import sitecustomize as network_guard
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
 from support.x86_colors import convert_as_on_x86
 from video_features import Extractor, load
+from video_features._utils import process
 from video_features.cli import extract as extract_command
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
@@ -189,6 +190,16 @@ def no_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the commands read videos in this process, for speed. Tests of process isolation enable it explicitly."""
     for defaults in (extract_command.CLI_DEFAULTS, reference.REFERENCE_DEFAULTS):
         monkeypatch.setitem(defaults, "isolate", False)
+
+
+@pytest.fixture(autouse=True)
+def user_process() -> Iterator[None]:
+    """Make this a user's process again after a test has run one of the package's workers in it."""
+    yield
+    if process.is_own_process():
+        process._owner_pid = None
+        gc.collect()
+        gc.freeze()  # a worker unfreezes the libraries' objects, and each later collection would take a second
 
 
 @pytest.fixture(autouse=True)
