@@ -1,6 +1,8 @@
 """The garbage collector pauses during large imports, but only in the package's own processes."""
 
 import gc
+import subprocess
+import sys
 import weakref
 
 import pytest
@@ -23,3 +25,11 @@ def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
     gc.collect()
     gc.freeze()  # as conftest.py had left the libraries, which keeps later collections short
     assert garbage() is None
+
+
+@pytest.mark.slow
+def test_collector_runs_again_after_preloading_pytorch():
+    code = (
+        "import gc, sys, video_features.runner.engines.preload_pytorch; print(gc.isenabled(), 'torch' in sys.modules)"
+    )
+    assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == ["True", "True"]

@@ -96,6 +96,15 @@ def test_gelu_matches_pytorch(runtime: str, approximate: str) -> None:
     np.testing.assert_allclose(found, model(batch.double()), rtol=1e-6, atol=1e-6)
 
 
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_conversion_leaves_stack_traces_on_for_the_user(runtime: str) -> None:
+    run = ModelRunner(spec(lambda: WithHead(nn.ReLU(), None), "stack traces"), CPU)
+    run([np.ones(3, np.float32)])
+    assert run.runtime.name.startswith("openvino")
+    graph = torch.export.export(FirstAndLast(), (tuple(torch.ones(3, 1, 3)),)).graph
+    assert any("first.float() / 2" in (node.stack_trace or "") for node in graph.nodes)
+
+
 class ResizedPositions(nn.Module):
     def __init__(self) -> None:
         super().__init__()
