@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import socket
 from dataclasses import fields
 from pathlib import Path
@@ -89,16 +90,24 @@ class Mine(VideoModel):
 """
 
 
-@pytest.mark.parametrize("feature", ["r21d", "siglip", "model.py", "model.py:Mine"])
-def test_unknown_setting_suggests_a_command_that_works(feature, tmp_path, monkeypatch):
+def follow_suggestion(message):
+    (command,) = re.findall(r"see `(.*)`", str(message))
+    return run(*shlex.split(command)[1:]).stdout
+
+
+@pytest.mark.parametrize("features", ["r21d", "siglip", "my model.py", "my model.py:Mine", "my model.py,r21d"])
+def test_unknown_setting_suggests_a_command_that_works(features, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    written(tmp_path / "model.py", MODEL_FILE)
+    written(tmp_path / "my model.py", MODEL_FILE)
     written(tmp_path / "run.yaml", "zzzzz: 1")
     with pytest.raises(SettingsError) as error:
-        extract("a.mp4", feature, zzzzz=1)
-    for message in (str(error.value), run("extract", feature, "a.mp4", "--config", "run.yaml").stderr):
-        (argument,) = re.findall(r"see `video-features config (.*)`", message)
-        assert "#device:" in run("config", argument.strip("'\"")).stdout
+        extract("a.mp4", features, zzzzz=1)
+    assert "#device:" in follow_suggestion(error.value)
+    assert "#device:" in follow_suggestion(run("extract", features, "a.mp4", "--config", "run.yaml").stderr)
+    assert "--device" in follow_suggestion(run("extract", features, "a.mp4", "--zzzzz", 1).stderr)
+    with pytest.raises(SettingsError) as error:
+        reference.dotlist_to_request(reference.parse_dotlist([f"feature_type={features.split(',')[0]}", "zzzzz=1"]))
+    assert "#device:" in follow_suggestion(error.value)
 
 
 def test_unknown_setting_of_a_model_in_memory_suggests_no_command():

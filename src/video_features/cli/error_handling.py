@@ -141,7 +141,7 @@ class RootGroup(click.Group):
             return "extract", self.commands["extract"], args
         check_not_a_path(name)
         known = [*self.list_commands(ctx), *lookup.list_names()]
-        see = f"{ctx.command_path} --help"
+        see = _format_help_command(ctx)
         raise SettingsError(lookup.explain_unknown_name("command or feature", name, known, see=see))
 
     def main(self, *arguments: Any, **options: Any) -> Any:
@@ -218,13 +218,13 @@ def _to_settings_error(error: click.UsageError) -> SettingsError:
         return SettingsError(_explain_unknown_option(error.option_name, context))
     message = " ".join(message.split()).replace(". Choose from:", ": choose from")
     message = f"{message[:1].lower()}{message[1:].rstrip('.')}"
-    return SettingsError(f"{message}; see `{context.command_path} --help`" if context else message)
+    return SettingsError(f"{message}; see `{_format_help_command(context)}`" if context else message)
 
 
 def _explain_unknown_option(option: str, context: click.Context) -> str:
     """Return the message for an unknown option: what to use instead, which features have it, or similar options."""
     feature = context.command.name  # a subcommand of `extract` is named after its features
-    see = f"{context.command_path} --help"
+    see = _format_help_command(context)
     word = option.lstrip("-").replace("-", "_")
     setting = next((name for name, alias in ALIASES.items() if alias == word), word)
     is_extract = context.parent is not None and context.parent.command.name == "extract"
@@ -253,3 +253,10 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
     visible = [param for param in context.command.params if not getattr(param, "hidden", True)]
     names = (name for param in visible for name in param.opts if name.startswith("--"))
     return unknown_name_message("option", option, [*names, "--help"], see=see)
+
+
+def _format_help_command(context: click.Context) -> str:
+    """The last word may be a model file, and so needs quoting."""
+    if context.parent is None:
+        return f"{context.command_path} --help"
+    return f"{context.parent.command_path} {shell_quote(str(context.info_name))} --help"

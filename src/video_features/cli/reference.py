@@ -23,7 +23,7 @@ from ..errors import SettingsError
 from ..models import registry
 from ..models.custom.arguments import open_feature
 from ..models.custom.base import CustomFeature
-from ..models.lookup import resolve_settings, select
+from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
@@ -135,7 +135,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     selection = select(name)
     values = resolve_settings({name: selection}, values)
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
-    _check_names(name, selection.feature, config.settings)
+    _check_names(name, selection, config.settings)
     _check_folders(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
     request = config.with_overrides({}, (), None).to_request([name], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
@@ -169,13 +169,14 @@ def _check_folders(output_path: Any, tmp_path: Any) -> None:
         )
 
 
-def _check_names(name: str, feature: str, settings: Mapping[str, Any]) -> None:
+def _check_names(name: str, selection: Selection, settings: Mapping[str, Any]) -> None:
+    feature = selection.feature
     feature_settings = get_setting_names(registry.family(feature).Settings)
     names = {"dry_run", "video_root", "precut", *get_setting_names(RunSettings), *feature_settings}
     for key in settings:
         if key.removeprefix(f"{name}.") not in names:
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
-            see = f"video-features config {feature}"
+            see = format_config_command({name: selection})
             raise SettingsError(unknown_name_message(f"key for feature_type={feature}", key, sorted(keys), see=see))
 
 

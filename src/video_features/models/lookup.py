@@ -56,12 +56,13 @@ def list_names() -> list[str]:
 
 
 def format_config_command(selections: Mapping[str, Selection]) -> str:
-    """Return the command that lists the settings of these features, or "" if one is a model in memory."""
+    """Return the command that lists the settings of these features, or "" if no command can name them."""
     arguments = []
     for name, (feature, _) in selections.items():
-        arguments.append(feature.file if isinstance(feature, CustomFeature) else name)
-    if not all(arguments):
-        return ""
+        argument = feature.file if isinstance(feature, CustomFeature) else name
+        if not argument or "," in argument:  # a model in memory, or a path that the command would split
+            return ""
+        arguments.append(argument)
     return shell_quote("video-features", "config", ",".join(arguments))
 
 
