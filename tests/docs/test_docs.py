@@ -85,6 +85,7 @@ def test_as_of_join_pairs_each_frame_with_the_latest_audio(workdir: Path, fake_m
     assert sorted(row[1] for row in session["both"].fetchall() if row[0] == "a") == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if TABLE.search(page.read_text(encoding="utf-8"))], ids=get_page_id
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import threading
 import time
 import weakref
@@ -26,6 +27,13 @@ from video_features.runtimes.devices import Device
 from video_features.runtimes.thread_pools import get_thread_pools
 
 TIMEOUT_SECONDS = 30  # a wait this long means that nothing runs concurrently
+
+
+@pytest.fixture(scope="module", autouse=True)
+def short_collections() -> None:
+    """Every out-of-memory error starts a garbage collection, which need not scan what other tests have imported."""
+    gc.collect()
+    gc.freeze()
 
 
 class Recorder(nn.Module):

@@ -31,6 +31,7 @@ def test_box_is_left_top_width_height(settings: dict[str, Any]) -> None:
     assert np.array_equal(read_pixels(NOISE, box=(44, 3, 4, 4), **settings), NOISE[::2, 3:7, 44:48])
 
 
+@pytest.mark.slow
 @needs_ffmpeg
 @pytest.mark.usefixtures("x86_pixels")
 @pytest.mark.parametrize("preprocessing_devices", [[], ["cpu"]])

@@ -39,6 +39,7 @@ def test_step_waits_for_no_frame_after_its_window() -> None:
     assert steps == [[0, 1, 2, 3], [2, 3, 4, 5], [4, 5, 6, 6], [6, 6, 6, 6]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_live_steps_equal_those_of_the_whole_video(seed: int) -> None:
     choose = random.Random(seed).choice

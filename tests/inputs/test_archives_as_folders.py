@@ -137,6 +137,7 @@ def pack_tree(name: str, seed: int) -> None:
                 zipped.write(path, member)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
 def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     names = build_tree(seed)
@@ -316,6 +317,7 @@ def test_frames_in_several_archives_are_reported(caplog: pytest.LogCaptureFixtur
     assert "different frames of walk" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["stored.zip", "s.zip", "s.tar", "s.tar.gz"])
 def test_remote_archive_is_transferred_once(name: str) -> None:
     padding = random.Random(0).randbytes(300_000)

@@ -223,6 +223,7 @@ def test_rounding_is_no_change(format):
         assert save(model, format=format).status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "settings", "factor", "defect"),
     [
@@ -275,6 +276,7 @@ def test_slightly_other_weights_in_frozen_torchscript():
         assert save(torch.jit.freeze(torch.jit.script(model))).status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     ["state['last'] = x", "seen.append(x)", "global last; last = x; last.sum()", "box.last = x", "Box.last = x"],

@@ -94,6 +94,7 @@ def test_result_is_one_time_step_unless_it_has_times():
     assert steps.start_seconds.tolist() == [0.4, 0.56, 0.72]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 @pytest.mark.parametrize("format", sorted(set(list_short_format_names()) - {"print"}))
 def test_every_format_keeps_integers_and_resumes(format, dtype):

@@ -134,6 +134,7 @@ def iter_checksums(folder: Path) -> Iterator[tuple[Path, str]]:
         yield from ((folder / name, value) for name, value in json.loads(metadata.read_text())["checksums"].items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", UNREADABLE.values(), ids=list(UNREADABLE))
 @pytest.mark.parametrize("format", ["numpy", "pickle", "npz"])
 @pytest.mark.usefixtures("npz_format", "with_classes")

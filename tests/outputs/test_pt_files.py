@@ -118,6 +118,7 @@ def test_full_disk_is_reported_as_such() -> None:
         pt.dump(np.zeros(1000), SmallDisk())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", ["numpy", "pt", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset"])
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 def test_integers_stay_integers(format: str, dtype: str) -> None:

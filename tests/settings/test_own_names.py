@@ -54,6 +54,7 @@ def test_setting_of_a_mixin_keeps_its_default_and_choices() -> None:
         extract_level((FrameSettings, Pooling), ["pool"], pool="tokens")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mixin_is_first", [False, True])
 @pytest.mark.parametrize("parent", [object, FeatureSettings, VisualSettings])
 @pytest.mark.parametrize("kind", ["setting", "constant", "property"])
