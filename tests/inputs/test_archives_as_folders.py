@@ -138,7 +138,7 @@ def pack_tree(name: str, seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
+@pytest.mark.parametrize("seed", range(5))
 def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     names = build_tree(seed)
 
