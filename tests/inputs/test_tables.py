@@ -59,7 +59,6 @@ def by_reference(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
 INTERFACES = (by_python, by_standard_input, by_command, by_reference)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("read", INTERFACES)
 @pytest.mark.parametrize("name", FORMS)
 def test_every_format_is_read_through_every_interface(
