@@ -122,6 +122,11 @@ def test_unknown_setting_of_a_model_in_memory_suggests_no_command():
         extract("a.mp4", Mine, zzzzz=1)
 
 
+def test_unknown_setting_of_a_file_with_a_comma_suggests_no_command(tmp_path):
+    with pytest.raises(SettingsError, match=r"unknown setting of mine 'zzzzz'$"):
+        extract("a.mp4", written(tmp_path / "a,b.py", MODEL_FILE), zzzzz=1)
+
+
 def resolved(file: Path, features: list[str], **given: Any) -> Any:
     found = config.load_config_file(str(file), features).with_overrides(given, (), None)
     return Request.from_settings(features, found.settings).features
