@@ -389,8 +389,8 @@ FAULTS = [
     Fault(
         "a lock is not taken",
         "storage/file_lock.py",
-        "return lock_descriptor(file.fileno(), blocking=False)",
-        "return True",
+        "is_locked = lock_descriptor(file.fileno(), blocking=False)",
+        "is_locked = True",
         "storage/test_storage.py",
     ),
     Fault(

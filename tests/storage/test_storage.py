@@ -78,6 +78,24 @@ def test_file_lock_is_mutually_exclusive(has_locks: bool, tmp_path: Path, monkey
     assert most == [1] and waited
 
 
+@pytest.mark.skipif(IS_WINDOWS, reason="Windows cannot fork")
+def test_file_lock_is_released_although_a_forked_process_has_its_file_open(tmp_path: Path) -> None:
+    read_end, write_end = os.pipe()
+    with file_lock(tmp_path / "a.lock"):
+        pid = os.fork()
+        if pid == 0:
+            os.read(read_end, 1)
+            os._exit(0)
+    try:
+        with file_lock(tmp_path / "a.lock", on_wait=lambda: pytest.fail("the lock is still held")):
+            pass
+    finally:
+        os.write(write_end, b"x")
+        os.waitpid(pid, 0)
+        os.close(read_end)
+        os.close(write_end)
+
+
 def test_special_characters_in_names_are_literal(storage: Storage) -> None:
     allowed = list(filter(is_allowed_name, NAMES))
     names = {f"{folder}/{name}": f"{folder}{name}".encode() for folder in ("f", "f/g [h]") for name in allowed}

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from filelock import lock_descriptor
+from filelock import lock_descriptor, unlock_descriptor
 
+from .._utils.logs import log_and_ignore
 from .claims import ClaimManager
 from .leases import Lease, Wait, read_lease
 
@@ -90,7 +91,10 @@ class _Lock:
             self._resources.close()  # open the file again, in case a user has removed it
             file = self._resources.enter_context(self.path.open("ab"))
             try:
-                return lock_descriptor(file.fileno(), blocking=False)  # released when the file is closed
+                is_locked = lock_descriptor(file.fileno(), blocking=False)
+                if is_locked:
+                    self._resources.callback(self._unlock, file.fileno())
+                return is_locked
             except OSError as error:
                 if error.errno not in LOCKS_UNSUPPORTED_ERRNOS:
                     raise
@@ -100,6 +104,11 @@ class _Lock:
         if claim is not None:
             self._resources.enter_context(claim)
         return claim is not None
+
+    def _unlock(self, descriptor: int) -> None:
+        """Closing the file would not release the lock while a process that was forked meanwhile still has it open."""
+        with log_and_ignore(OSError, log, "Cannot unlock %s before closing it", self.path):
+            unlock_descriptor(descriptor)
 
     def close(self) -> None:
         self._resources.close()
