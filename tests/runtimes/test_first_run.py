@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
 import pytest
@@ -20,6 +22,7 @@ from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.input_forecast import InputForecast
 from video_features.runtimes.model_runner import ModelRunner
+from video_features.runtimes.openvino_cache import LOCK_FOLDER, OpenVinoCache
 from video_features.storage.disk_cache import cache_folder
 
 pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
@@ -95,6 +98,39 @@ def test_batch_that_was_sized_for_pytorch_is_split():
     features, _ = runner(list(batch.numpy()), 9)
     assert features.tolist() == batch.relu().tolist()
     assert len(list(cache_folder().rglob("*.xml"))) == 1, "the last part is padded, and needs no second conversion"
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_run_waits_for_another_conversion_and_converts_only_if_that_fails(is_cached, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "video_features")
+    export = torch.export.export
+    num_exports = 0
+    first_has_started = threading.Event()
+
+    def export_once_the_other_waits(*arguments, **options):
+        nonlocal num_exports
+        num_exports += 1
+        first_has_started.set()
+        wait_until(lambda: "Waiting for another process to convert relu" in caplog.text)
+        return export(*arguments, **options)
+
+    monkeypatch.setattr(torch.export, "export", export_once_the_other_waits)
+    if not is_cached:
+        monkeypatch.setattr(OpenVinoCache, "save", lambda *arguments: None)  # as on a full disk
+    first, second = (ModelRunner(SPEC, Placement(CPU, "openvino")) for _ in range(2))
+    second.runtime._compile_lock = threading.Lock()  # as in another process
+    with ThreadPoolExecutor(1) as pool:
+        first_runtimes = pool.submit(list_runtimes, first, 1)
+        wait_until(first_has_started.is_set)
+        assert list_runtimes(second, 1) == ["openvino"]
+        assert first_runtimes.result() == ["openvino"]
+    assert num_exports == (1 if is_cached else 2)
+
+
+def test_model_is_converted_although_the_lock_cannot_be_created():
+    cache_folder().mkdir(parents=True, exist_ok=True)
+    (cache_folder() / LOCK_FOLDER).write_text("not a folder")
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU, "openvino")), 1) == ["openvino"]
 
 
 class Difference(nn.Module):

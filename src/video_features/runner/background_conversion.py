@@ -4,7 +4,8 @@
 
 After a command, the process extracts one of the run's videos again, without saving anything. For a loaded extractor, it
 gets one batch; a thread would not do, because exporting blocks all other forward passes. Both leave the converted model
-in the cache. If the process fails or is killed, as at the end of a container, the next run converts the model.
+in the cache. If the process fails or is killed, as at the end of a container, the next run converts the model. A
+run that starts while the process is at work waits for it: see `OpenVinoCache.lock_conversion`.
 """
 
 from __future__ import annotations

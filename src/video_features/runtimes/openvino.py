@@ -163,7 +163,7 @@ class OpenVinoRuntime:
             if shape not in self._compiled:
                 self._evict(method)
                 try:
-                    compiled = self._load(shape) or self._convert(shape, method, batch, leaves)
+                    compiled = self._load(shape) or self._convert_once(shape, method, batch, leaves)
                     self._compiled[shape] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
                     self._fall_back(shape, one_line_message(error), only_this_shape=is_unusual)
@@ -240,6 +240,11 @@ class OpenVinoRuntime:
         compiled.mapped_weights = mapping  # it still refers to those that it has not copied
         mapping.madvise(mmap.MADV_DONTNEED)
         return compiled
+
+    def _convert_once(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
+        """Convert the model, or take the conversion of another process that has started first."""
+        with self._cache.lock_conversion(shape, self._spec.model):
+            return self._load(shape) or self._convert(shape, method, batch, leaves)
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""

@@ -9,13 +9,16 @@ import json
 import logging
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
 from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, short_hash
+from ..storage.disk_cache import cache_folder
+from ..storage.file_lock import file_lock
 from ..weights.digests import get_file_digests
 from .cache_limit import OPENVINO_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used
 
@@ -23,6 +26,7 @@ log = logging.getLogger(__name__)
 
 MODEL_XML = "network.xml"  # OpenVINO writes the weights to network.bin in the same folder
 MANIFEST = "manifest.json"  # the shape, and the digests of the other files
+LOCK_FOLDER = "locks"  # apart from the entries, which may be evicted at any time
 
 
 class OpenVinoCache:
@@ -81,6 +85,29 @@ class OpenVinoCache:
             log.warning("%s: damaged (%s); converting the model again", folder, one_line_message(error))
             shutil.rmtree(folder, ignore_errors=True)
             return None
+
+    @contextmanager
+    def lock_conversion(self, shape: str, model_name: str) -> Iterator[None]:
+        """Wait if another process is converting this shape. Otherwise, make other processes wait for the block.
+
+        A process that has waited does not keep the lock. If the conversion cannot be cached, the waiting processes
+        therefore do not try it one after another.
+        """
+        path = cache_folder() / LOCK_FOLDER / f"{self._folder.name}-{self._get_entry(shape).name}.lock"
+        has_waited = False
+
+        def report_wait() -> None:
+            nonlocal has_waited
+            has_waited = True
+            log.info("Waiting for another process to convert %s to OpenVINO (first run only)", model_name)
+
+        with ExitStack() as lock:
+            with log_and_ignore(OSError, log, "Converting without a lock"):  # a read-only cache, or a stopped process
+                path.parent.mkdir(parents=True, exist_ok=True)
+                lock.enter_context(file_lock(path, report_wait))
+            if has_waited:
+                lock.close()
+            yield
 
     def save(self, shape: str, model: Any) -> None:
         """Write a model atomically. A failure is only logged."""
