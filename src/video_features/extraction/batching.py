@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future
@@ -221,6 +222,28 @@ class Batch:
         for video in videos:  # retry separately, so that one video cannot fail the others in its batch
             results |= self._compute_group(shape, [window for window in windows if window.first_chunk is video])
         return results
+
+
+class WindowCounter:
+    """Counts how many of the windows that one feature has submitted for one video are computed."""
+
+    def __init__(self) -> None:
+        self._num_submitted = 0
+        self._num_computed = 0
+        self._lock = threading.Lock()  # batches finish in several threads
+
+    @property
+    def computed_share(self) -> float:
+        return self._num_computed / max(1, self._num_submitted)
+
+    def add(self, batch: Batch) -> None:
+        """Count one window of this batch."""
+        self._num_submitted += 1
+        batch.results.add_done_callback(self._count_computed)
+
+    def _count_computed(self, results: object) -> None:
+        with self._lock:
+            self._num_computed += 1
 
 
 class Batcher:

@@ -85,6 +85,8 @@ class FeaturePipeline:
         self._streams = streams
         self._get_runner = inference.get_runner
         self._item_shapes = inference.item_shapes
+        self._window_counter = inference.window_counter
+        self._has_model = any(stream.chain() for stream in streams)
         self._source = source
         self._provenance = provenance
         self._name = name or provenance.feature  # for messages
@@ -158,6 +160,13 @@ class FeaturePipeline:
     def num_steps(self) -> int:
         """How many time steps all streams have finished."""
         return min(map(len, self._spans.values()))
+
+    @property
+    def computed_share(self) -> float:
+        """The share of the samples so far that no longer wait for a model."""
+        if self.error is not None or not self._has_model:
+            return 1.0
+        return self._window_counter.computed_share
 
     @property
     def is_ready(self) -> bool:

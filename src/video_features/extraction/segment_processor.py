@@ -24,7 +24,16 @@ from ..messages import Hint, Message, either
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
-from .batching import Batch, Batcher, InputItem, ItemRef, PendingWindow, PreprocessingChunk, estimate_frame_bytes
+from .batching import (
+    Batch,
+    Batcher,
+    InputItem,
+    ItemRef,
+    PendingWindow,
+    PreprocessingChunk,
+    WindowCounter,
+    estimate_frame_bytes,
+)
 from .pooling import StepPooler
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
@@ -47,6 +56,7 @@ class Inference:
     batcher: Batcher
     batch_size: int | None  # the user's
     item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # behind each stream's latest embedding
+    window_counter: WindowCounter = field(default_factory=WindowCounter)
 
 
 class SegmentProcessor:
@@ -202,6 +212,7 @@ class StreamChain:
         if stream.window.tail == "cycle":
             self._first._num_retained = stream.frames_per_embedding
         self._item_shapes = inference.item_shapes
+        self._window_counter = inference.window_counter
         self._batcher = inference.batcher
         self._runner = inference.get_runner(stream)
         self._requested_batch_size = inference.batch_size
@@ -390,7 +401,9 @@ class StreamChain:
             items = [buffered[index - first] for index in window]
             padded = items if len(items) == size else self._stream.pad(items, size)
             pending.append(PendingWindow(padded, size - len(items), self._first_chunk, self._allows_any_shape))
-        self._running += self._batcher.add(self._stream, self._runner.model, self._batch_size, pending)
+        for batch, index in self._batcher.add(self._stream, self._runner.model, self._batch_size, pending):
+            self._running.append((batch, index))
+            self._window_counter.add(batch)
 
     def _count_excess(self) -> int:
         """Return by how many windows the work in flight exceeds its limit.

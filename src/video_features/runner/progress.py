@@ -30,9 +30,9 @@ FULL_TEXT_COLUMNS = 100  # narrower terminals get a shorter text
 MAX_NAME_CHARS, MIN_NAME_CHARS = 32, 8
 
 
-class _Decoding(NamedTuple):
-    name: str
-    seconds: float
+class _VideoProgress(NamedTuple):
+    location: str
+    seconds: float  # decoded and computed
     duration: float | None
 
 
@@ -59,11 +59,11 @@ class ProgressObserver(Observer):
         self._decoding_since: float | None = None
         self._step = "Starting"  # displayed until a worker is ready
         self._devices: dict[str, str] = {}  # by worker
-        self._decoding: dict[str, _Decoding] = {}  # by worker, most recently updated last
+        self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
         self._num_ended = self._num_skipped = 0
         self._position = 0.0  # in videos, including fractions of those in progress
-        self._ended_seconds = 0.0  # decoded seconds of finished videos
-        self._video_seconds = 0.0  # decoded seconds of all videos
+        self._ended_seconds = 0.0  # of the videos that have ended
+        self._video_seconds = 0.0  # finished seconds of all videos
         self._bar_class = _choose_bar_class()
         self._bar: Any = None
         delay = BAR_DELAY_SECONDS if self._bar_class else LINE_DELAY_SECONDS
@@ -84,15 +84,17 @@ class ProgressObserver(Observer):
         if self._on_long_run is not None and time.monotonic() - self._decoding_since >= LONG_RUN_SECONDS:
             self._on_long_run()
             self._on_long_run = None
-        self._decoding.pop(worker, None)
-        self._decoding[worker] = _Decoding(escape_unprintable(PurePath(task.location).name), seconds, length)
+        self._videos.pop(worker, None)
+        self._videos[worker] = _VideoProgress(task.location, seconds, length)
         self._update()
 
     def idle(self, worker: str) -> None:
-        self._decoding.pop(worker, None)
+        self._videos.pop(worker, None)
 
     def ended(self, outcomes: Sequence[Outcome]) -> None:
         self._num_ended += 1
+        locations = {outcome.location for outcome in outcomes}
+        self._videos = {worker: video for worker, video in self._videos.items() if video.location not in locations}
         if all(outcome.status == "skipped" for outcome in outcomes):
             self._num_skipped += 1
         elif self._decoding_since is None:  # Ray workers do not report their progress
@@ -108,9 +110,9 @@ class ProgressObserver(Observer):
             self._bar.close()
 
     def _update(self) -> None:
-        videos = self._decoding.values()
+        videos = self._videos.values()
         fractions = sum(min(video.seconds / video.duration, 1.0) for video in videos if video.duration)
-        # A video counts nowhere between its decoding and its end; `max` keeps the bar from moving backward.
+        # A worker reports only one of its videos at a time; `max` keeps the bar from moving backward.
         self._position = max(self._position, self._num_ended + fractions)
         self._video_seconds = max(self._video_seconds, self._ended_seconds + sum(video.seconds for video in videos))
         now = time.monotonic()
@@ -120,7 +122,7 @@ class ProgressObserver(Observer):
         self._next_update = now + interval
         label = describe_worker_devices(self._devices.values()) if self._devices else self._step
         fraction = None
-        if self._total:  # a decoded video is not finished yet, and 99.5% would be rounded up
+        if self._total:  # a video's outputs are still to be written, and 99.5% would be rounded up
             fraction = 1.0 if self._num_ended >= self._total else min(0.99, self._position / self._total)
         if self._bar_class:
             self._draw_bar(self._bar_class, label, fraction, now)
@@ -158,14 +160,15 @@ class ProgressObserver(Observer):
             timing += f", {speed if max_columns is None else speed.partition(' ')[0]}"
         count = self._num_ended if self._total is None else f"{self._num_ended}/{self._total}"
         text = f"[{timing}]" if self._total == 1 else f"{count} videos [{timing}]"
-        video = next(reversed(self._decoding.values()), None)
-        if video is None or not video.name:
+        video = next(reversed(self._videos.values()), None)
+        name = "" if video is None else escape_unprintable(PurePath(video.location).name)
+        if video is None or not name:
             return text
         if max_columns is not None:
-            return f"{text} {shorten_middle(video.name, max(max_columns - len(text) - 1, MIN_NAME_CHARS))}"
+            return f"{text} {shorten_middle(name, max(max_columns - len(text) - 1, MIN_NAME_CHARS))}"
         duration = "" if video.duration is None else f" of {video.duration:.1f}"
-        others = f" and {len(self._decoding) - 1} more" if len(self._decoding) > 1 else ""
-        return f"{text} {shorten_middle(video.name, MAX_NAME_CHARS)}: {video.seconds:.1f}{duration} s{others}"
+        others = f" and {len(self._videos) - 1} more" if len(self._videos) > 1 else ""
+        return f"{text} {shorten_middle(name, MAX_NAME_CHARS)}: {video.seconds:.1f}{duration} s{others}"
 
 
 def _choose_bar_class() -> type[Any] | None:

@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 
 MAX_WAITING_VIDEOS = 64  # videos whose last windows wait for a full batch
 Pipeline = FeaturePipeline | VideoPipeline
-ProgressCallback = Callable[[float, float | None], object]  # seconds decoded, and the duration if it is known
+ProgressCallback = Callable[[float, float | None], object]  # finished seconds, and the duration if it is known
 
 
 @dataclass(frozen=True)
@@ -168,7 +168,7 @@ class VideoProcessor:
 
         Args:
             task: The video and its output name.
-            on_progress: Called with the seconds decoded so far, and the duration or None.
+            on_progress: Called while decoding, with the video's `finished_seconds` and its duration or None.
 
         Returns:
             The video, whose last windows may still wait in `batches`. Its `finish` method writes the features.
@@ -230,6 +230,7 @@ class VideoProcessor:
         if end is not None and requested_end is not None:
             end = min(end, requested_end)
         duration = None if end is None else max(0.0, end - start)
+        video.duration_seconds = duration
 
         passes: dict[str, list[Extractor]] = {}  # by the feature that gives the segments, or ""
         for extractor, _ in readable:
@@ -244,20 +245,22 @@ class VideoProcessor:
         if following:
             follower.add(*_select_fed(self._create_pipelines(video, source, following, follower)))
         is_fused = len(following) == len(passes.get(SHOTS, []))
-        seconds_by_pass = {key: 0.0 for key in passes if key != SHOTS or not is_fused}
+        video.passes = {key: DecodingPass() for key in passes if key != SHOTS or not is_fused}
+        if "" in video.passes:
+            video.passes[""].names = list(video.pipelines)
 
         def report(key: str, seconds: float) -> None:
-            seconds_by_pass[key] = max(seconds_by_pass[key], seconds - start)  # tracks do not advance in lockstep
-            video.read_seconds = max(seconds_by_pass.values())
+            current = video.passes[key]
+            current.read_seconds = max(current.read_seconds, seconds - start)  # tracks do not advance in lockstep
             if duration:
                 for forecast in forecasts.get(key, []):
-                    forecast.update(seconds_by_pass[key] / duration)
-            on_progress(sum(seconds_by_pass.values()) / len(seconds_by_pass), duration)
+                    forecast.update(current.read_seconds / duration)
+            on_progress(video.finished_seconds, duration)
 
         video.get_warnings = source.warnings.texts
         _run_pipelines(source, first_pass, partial(report, ""))
         if self.decider.sink.root is not None:
-            self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.read_seconds, duration))
+            self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.finished_seconds, duration))
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature not in passes:
                 continue
@@ -274,6 +277,8 @@ class VideoProcessor:
                 follower.finish(outcome.features, partial(report, ""))
             remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
             pipelines = self._create_pipelines(video, source, remaining, outcome.features)
+            if feature in video.passes:
+                video.passes[feature].names = [extractor.name for extractor in remaining]
             _run_pipelines(source, pipelines, partial(report, feature))
 
     def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
@@ -346,11 +351,25 @@ def _run_pipelines(source: MediaSource, pipelines: Sequence[Pipeline], on_progre
             pipeline.read(on_progress)
 
 
+@dataclass
+class DecodingPass:
+    """One pass over a video.
+
+    Attributes:
+        names: The extractors that get its frames or audio.
+        read_seconds: How much of the video it has decoded.
+    """
+
+    names: list[str] = field(default_factory=list)
+    read_seconds: float = 0.0
+
+
 class VideoInProgress:
     """A decoded video whose features are written once all of its embeddings have been computed.
 
     Attributes:
         outcomes: The outcomes so far, by extractor name.
+        passes: By the feature that gives a pass its segments, or "" for the first pass.
         get_warnings: Returns the decoder's warnings, which accumulate until all frames are converted.
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
@@ -360,12 +379,26 @@ class VideoInProgress:
         self.outcomes: dict[str, Outcome] = {}
         self.pipelines: dict[str, Pipeline] = {}
         self.staging: dict[str, Staging] = {}
-        self.read_seconds = 0.0
+        self.passes: dict[str, DecodingPass] = {}
+        self.duration_seconds: float | None = None
         self.get_warnings: Callable[[], tuple[str, ...]] = tuple
         self.has_device_failed = False
         self._decider = decider
         self._digests: dict[str, str | None] = {}
         self._started_at = time.monotonic()
+
+    @property
+    def read_seconds(self) -> float:
+        return max((decoding.read_seconds for decoding in self.passes.values()), default=0.0)
+
+    @property
+    def finished_seconds(self) -> float:
+        """How much of the video is decoded and computed, averaged over the passes. The slowest model decides."""
+        total = 0.0
+        for decoding in self.passes.values():
+            shares = [self.pipelines[name].computed_share for name in decoding.names if name in self.pipelines]
+            total += decoding.read_seconds * min(shares, default=1.0)
+        return total / max(1, len(self.passes))
 
     @property
     def is_ready(self) -> bool:

@@ -219,6 +219,7 @@ class VideoPipeline:
         self._frame_size: tuple[int, int] | None = None
         self._is_transposed = False
         self._results: list[Future[ComputedSteps]] = []  # one per segment
+        self._is_streamed = False  # `compute` reads the frames, and so needs the open video
         self._source_metadata: SourceMetadata | None = None
         self._error: Exception | None = None
 
@@ -229,6 +230,16 @@ class VideoPipeline:
             self._source_metadata = self._describe_source()
         except Exception as error:
             self._error = error
+
+    @property
+    def computed_share(self) -> float:
+        """The share of the frames so far that no longer wait for `compute`."""
+        if self._error is not None or self._is_streamed:
+            return 1.0
+        if not self._results:
+            return 0.0
+        num_pending = 0 if self._results[-1].done() else 1  # segments are computed one at a time
+        return 1 - num_pending / len(self._results)
 
     @property
     def is_ready(self) -> bool:
@@ -258,8 +269,8 @@ class VideoPipeline:
             finally:
                 _overlapping_thread.reset(token)
             compute = partial(self._compute, inputs, segment, start, end)
-            is_streamed = isinstance(inputs, Iterator | VideoReader)  # `compute` then needs the open video
-            if self._thread is None or is_streamed:
+            self._is_streamed = isinstance(inputs, Iterator | VideoReader)
+            if self._thread is None or self._is_streamed:
                 self._results.append(self._compute_now(compute))
             else:
                 self._results.append(self._thread.submit(compute))

@@ -34,7 +34,7 @@ class Observer:
         """Called about twice a second while nothing else happens, so that a display can update its clock."""
 
     def progress(self, worker: str, task: Task, seconds: float, length: float | None) -> None:
-        """A worker has decoded `seconds` of a video whose duration is `length` seconds, or None if unknown."""
+        """A worker has finished `seconds` of a video whose duration is `length` seconds, or None if unknown."""
 
     def idle(self, worker: str) -> None:
         """A worker is not decoding any video."""

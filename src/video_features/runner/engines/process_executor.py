@@ -27,6 +27,7 @@ from .channel import Channel, ChannelClosed, LogRelay
 from .forkserver import get_start_method, start_forkserver
 from .retries import Worker
 from .worker_loop import (
+    ComputeProgress,
     LoadModels,
     ModelsLoaded,
     ProbeModels,
@@ -165,6 +166,8 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             case VideoRead():
                 process.reading = None
                 self._observer.idle(process.name)
+            case ComputeProgress():
+                self._observer.progress(process.name, process.tasks[0], message.seconds, message.length)
             case TaskDone():
                 self._observer.timed(message.seconds)
                 self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)

@@ -13,7 +13,16 @@ from ...inputs.videos import Task
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
-from .worker_loop import ReadProgress, TaskDone, VideoRead, WorkerFailed, WorkerMessage, WorkerStopped, run_worker_loop
+from .worker_loop import (
+    ComputeProgress,
+    ReadProgress,
+    TaskDone,
+    VideoRead,
+    WorkerFailed,
+    WorkerMessage,
+    WorkerStopped,
+    run_worker_loop,
+)
 
 STOP_SECONDS = 0.8  # how long `shutdown` waits for the thread, so that Ctrl-C takes less than a second
 
@@ -86,6 +95,8 @@ class ThreadExecutor:
             case VideoRead():
                 self._reading = None
                 self._observer.idle(worker)
+            case ComputeProgress():
+                self._observer.progress(worker, self._tasks[0], message.seconds, message.length)
             case WorkerFailed():
                 raise message.error
 

@@ -6,7 +6,8 @@ process exchange these messages, over a `Channel` or a queue:
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
     LoadModels             ModelsLoaded or StartFailed               processes only
-    Task                   ReadProgress ..., VideoRead, TaskDone     the next task may follow `VideoRead`
+    Task                   ReadProgress ..., VideoRead,              the next task may follow `VideoRead`
+                           ComputeProgress ..., TaskDone
 """
 
 from __future__ import annotations
@@ -73,13 +74,23 @@ class ModelsLoaded:
 
 @dataclass(frozen=True)
 class ReadProgress:
-    seconds: float  # decoded so far
+    """The progress of the task that is being decoded."""
+
+    seconds: float  # decoded and computed so far
     length: float | None  # the video's duration in seconds, if known
 
 
 @dataclass(frozen=True)
 class VideoRead:
     """The latest task is fully decoded. Its last embeddings may still be pending."""
+
+
+@dataclass(frozen=True)
+class ComputeProgress:
+    """The progress of the oldest task, while nothing is being decoded. The fields are those of `ReadProgress`."""
+
+    seconds: float
+    length: float | None
 
 
 @dataclass(frozen=True)
@@ -105,7 +116,9 @@ class WorkerFailed:
     error: BaseException
 
 
-WorkerMessage = ProbeDone | ModelsLoaded | ReadProgress | VideoRead | TaskDone | StartFailed | WorkerFailed
+WorkerMessage = (
+    ProbeDone | ModelsLoaded | ReadProgress | VideoRead | ComputeProgress | TaskDone | StartFailed | WorkerFailed
+)
 Receive = Callable[[float | None], Task | None]  # takes a timeout (None: wait forever); returns None when it expires
 Send = Callable[[WorkerMessage], object]
 
@@ -180,6 +193,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     """Run tasks in order until `receive` or `send` raises. Raises WorkerStopped if the device fails."""
     in_progress: deque[VideoInProgress] = deque()
     reported_at = 0.0
+    last_computed: ComputeProgress | None = None
 
     def send_done() -> None:
         while in_progress and in_progress[0].is_ready:
@@ -196,6 +210,13 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
             reported_at = time.monotonic()
             send(ReadProgress(seconds, length))
 
+    def report_computed(video: VideoInProgress) -> None:
+        nonlocal last_computed
+        progress = ComputeProgress(video.finished_seconds, video.duration_seconds)
+        if progress != last_computed:  # a repeated message would hide a model that hangs
+            last_computed = progress
+            send(progress)
+
     try:
         while True:
             timeout = LINGER_SECONDS if in_progress else None
@@ -205,6 +226,8 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
                 send(VideoRead())
             else:
                 processor.batches.flush_all()
+                if in_progress:
+                    report_computed(in_progress[0])
             send_done()
     finally:
         for video in in_progress:
