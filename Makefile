@@ -144,7 +144,7 @@ dist: | $(UV)
 
 # Only the modules that are used are compiled, when they are first imported: PyTorch has thousands.
 $(DEMO): pyproject.toml constraints.txt | $(BIN)/python
-	@echo "Installing PyTorch, and the demo's videos and weights, into $(VENV) (once)"
+	@echo "Installing PyTorch, and the demo's videos, into $(VENV) (once)"
 	$(INSTALL) --no-compile --editable '.[demo,transformers]'
 	touch $@
 

@@ -2,8 +2,8 @@
 
     python benchmarks/duplicate_recall.py FOLDER [--features resnet18 lite0 dinov2 sscd] [--root /]
 
-Needs ffmpeg, the extra `demo`, and the videos of Debian's opencv-doc and python3-imageio. Clips and features are cached
-in FOLDER.
+Needs ffmpeg, the extras `demo` and `dev`, and the videos of Debian's opencv-doc and python3-imageio.
+Clips and features are cached in FOLDER.
 """
 
 from __future__ import annotations

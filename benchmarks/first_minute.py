@@ -33,8 +33,7 @@ def run_case(case: str, source: Path, output: Path) -> Timing:
     """Run a case with the cache beside `output`."""
     environment = {"PYTHONPATH": str(source), "TORCH_HOME": str(output.with_name("cache")), "HF_HUB_OFFLINE": "1"}
     if case == "demo" and output.name == "warm":  # the first demo may have left a model unconverted
-        shots = ["extract", "shots", footage("carphone_pristine.mp4"), "--output", output.with_name("shots")]
-        run([*VIDEO_FEATURES, *shots], environment)
+        run([*VIDEO_FEATURES, "demo", "--output", output.with_name("second")], environment)
     return run([*VIDEO_FEATURES, *CASES[case], "--output", output], environment)
 
 
@@ -56,7 +55,8 @@ def compare(case: str, other: Path, repeats: int) -> list[list[str]]:
             for state in STATES:
                 for name, source in (("other", other), ("this", SOURCE)):
                     timings[name, state].append(run_case(case, source, Path(folder, name, state)))
-                check_equal(Path(folder, "this", state), Path(folder, "other", state))
+                if case != "demo":  # its models differ between releases
+                    check_equal(Path(folder, "this", state), Path(folder, "other", state))
     rows = []
     for state in STATES:
         theirs, ours = median(timings["other", state]), median(timings["this", state])

@@ -7,10 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import model_cases
-from model_cases import Case
+from model_cases import LITE0, Case
 
 from video_features import Extractor, load
-from video_features.cli.demo import MODEL
 
 ONE_LAYER = {"num_hidden_layers": 1}
 NARROW = {**ONE_LAYER, "hidden_size": 24, "intermediate_size": 32, "num_attention_heads": 2}
@@ -18,7 +17,7 @@ NARROW = {**ONE_LAYER, "hidden_size": 24, "intermediate_size": 32, "num_attentio
 # Up to a case's `end_seconds`, its embeddings are compared with those of the CPU.
 CASES = dict(model_cases.CASES)
 # The packages with the published weights are too large to pack.
-CASES["lite0"] = replace(CASES["lite0"], checkpoints={"": ("timm", MODEL)})
+CASES["lite0"] = replace(CASES["lite0"], checkpoints={"": ("timm", LITE0)})
 CASES["shots"] = replace(CASES["shots"], label="shots (per 50 frames)", checkpoints={"": ("shots", "transnetv2")})
 CASES["pe_av"] = Case(
     name="pe_av",

@@ -22,11 +22,11 @@ from typing import Any, NamedTuple
 
 import torch
 from harness import print_table
-from model_cases import loop_stream
+from model_cases import LITE0, loop_stream
 from saved_runs import read_memory_mb
 
 from video_features import extract
-from video_features.cli.demo import MODEL, packaged_video
+from video_features.cli.demo import packaged_video
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from support import synthetic_weights
@@ -63,7 +63,7 @@ def cases(folder: Path) -> list[Case]:
     r21d = save_weights(r2plus1d_18().state_dict(), folder / "r21d.pth")
     vggish = save_weights(synthetic_weights.state_dict("vggish", "vggish"), folder / "vggish.pth")
     return [
-        Case("timm", {"model_name": MODEL, "extraction_fps": 1}, 360, "`timm` at 1 fps"),
+        Case("timm", {"model_name": LITE0, "extraction_fps": 1}, 360, "`timm` at 1 fps"),
         Case("r21d", {"weights": r21d, "extraction_fps": 2}, 360, "`r21d` at 2 fps"),
         Case("r21d", {"weights": r21d, "extraction_fps": 2, "runtime": "torch"}, 360, "the same, `runtime=torch`"),
         Case(

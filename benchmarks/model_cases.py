@@ -12,7 +12,7 @@ import timm
 import torch
 from torchvision.models import get_model
 
-from video_features.cli.demo import MODEL, packaged_video
+from video_features.cli.demo import packaged_video
 from video_features.models.registry import family
 from video_features.models.shots.modeling_shots import TransNetV2
 from video_features.settings.parsing import get_setting_names
@@ -23,6 +23,7 @@ from support import synthetic_weights
 BIKES = "bikes"  # 640×272, 250 frames at 25 fps
 BUNNY = "bigbuckbunny"  # 1280×720, 132 frames at 25 fps, 5.1 audio
 CARPHONE = "carphone_pristine"  # 176×144, 120 frames at 29.97 fps
+LITE0 = "tf_efficientnet_lite0"  # its trained weights come with the extra `dev`
 SQUARE_SIDE = 144  # pixels
 AUDIO_LOOPS = 12
 FLOW_FEATURES = ("raft", "pwc")
@@ -101,7 +102,7 @@ def _synthetic(feature: str, label: str, seconds: float, checkpoint: tuple[str, 
 
 
 _CASES = [
-    Case("lite0", f"timm {MODEL}", "timm", 4, {"model_name": MODEL}),
+    Case("lite0", f"timm {LITE0}", "timm", 4, {"model_name": LITE0}),
     Case("resnet18", "resnet18", "resnet", 4, {"model_name": "resnet18"}, {"": ("resnet", "resnet18")}),
     Case("resnet50", "resnet50", "resnet", 2, {"model_name": "resnet50"}, {"": ("resnet", "resnet50")}),
     _synthetic("clip", "clip ViT-B/32", 2, ("clip", "clip_ViT-B_32"), model_name="ViT-B/32"),

@@ -1,4 +1,4 @@
-"""Generate the README's figure: run the demo, and save the panel of its first video with a 256-color palette.
+"""Generate the README's figure: run the demo, and save its figure with a 256-color palette.
 
     python docs/images/make.py
 
@@ -19,8 +19,6 @@ from PIL import Image
 from video_features.cli.demo import run_demo
 
 IMAGES = Path(__file__).parent
-WIDTH = 1120  # pixels: the page shows 800
-GAP, BLANK = 24, 6  # rows of pixels between two videos, and how much their gray may vary, from 0 to 255
 BRIGHT = 60  # between the largest and the smallest of red, green and blue, from 0 to 255
 
 
@@ -34,21 +32,13 @@ def in_256_colors(image: Image.Image) -> Image.Image:
     return image.quantize(palette=palette)
 
 
-def first_video(image: Image.Image) -> Image.Image:
-    """Return the part of the demo's image above the first wide gap: one video."""
-    is_blank = np.ptp(np.asarray(image.convert("L")), axis=1) < BLANK
-    gap = next(row for row in range(GAP, image.height) if is_blank[row : row + GAP].all())
-    return image.crop((0, 0, image.width, gap + GAP // 2))
-
-
 def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         with Path(os.devnull).open("w") as nowhere, contextlib.redirect_stdout(nowhere):  # the paths are temporary
             status = run_demo(Path(folder))
         if status == 0:
             with Image.open(Path(folder) / "demo.png") as image:
-                small = image.convert("RGB").resize((WIDTH, round(image.height * WIDTH / image.width)))
-            in_256_colors(first_video(small)).save(IMAGES / "demo.png", optimize=True)
+                in_256_colors(image.convert("RGB")).save(IMAGES / "demo.png", optimize=True)
             print(IMAGES / "demo.png")
     return status
 

@@ -156,7 +156,7 @@ MOVED_MODULES = {
     "analysis.table.given_segments": "analysis.table.table_builder",
     "cli.cut_report": "cli.cut",
     "cli.demo.canvas": "cli.demo.figure",
-    "cli.demo.findings": "cli.demo.video_timeline",
+    "cli.demo.findings": "cli.demo.demo_search",
     "cli.demo.panel": "cli.demo.figure",
     "cli.demo.thumbnails": "cli.demo.figure",
     "cli.dotlist": "cli.reference",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,9 +23,3 @@ def garbage_collection_paused() -> Iterator[None]:
         gc.freeze()
         gc.unfreeze()
         gc.enable()
-
-
-def skip_collection_at_exit() -> None:
-    """With PyTorch imported, it takes a second. Not for a user's model, which may rely on it to close its files."""
-    if is_own_process():
-        atexit.register(gc.freeze)

@@ -19,7 +19,7 @@ CACHE_CONTENTS = {
     "durations": "lengths of the videos in tables",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",
-    "demo": "videos and weights of the demo",
+    "demo": "videos of the demo",
 }
 
 

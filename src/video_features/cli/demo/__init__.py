@@ -1,6 +1,6 @@
-"""`video-features demo`. Its three videos and two pretrained models all come from PyPI packages."""
+"""`video-features demo`: embeds three sample videos with CLIP, and finds moments in them by their description."""
 
-from .demo_runner import MODEL, run_demo
+from .demo_runner import run_demo
 from .demo_videos import packaged_video
 
-__all__ = ["MODEL", "packaged_video", "run_demo"]
+__all__ = ["packaged_video", "run_demo"]

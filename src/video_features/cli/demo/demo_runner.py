@@ -1,101 +1,108 @@
-"""Runs the demo: extracts features, prints a summary of each video, and draws the figure."""
+"""Runs the demo: embeds the videos, searches them, prints the hits and draws the figure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import logging
+import shutil
+import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from ..._utils.garbage_collection import skip_collection_at_exit
+from ..._utils.hints import shell_quote
+from ..._utils.text_tables import format_full_table
 from ...api import extract
-from ...errors import pluralize
-from ...models.quality import has_opencv
+from ...errors import WeightsError, missing_extra_message
+from ...messages import Message
+from ...runner.lazy_run import Run
 from ...storage.disk_cache import cache_folder
 from ...storage.write_guard import GuardedFolder, WriteGuard
+from ...weights.resolve import DownloadError
 from ..error_handling import EXIT_FAILED, EXIT_OK
 from ..report import print_outcome
-from .demo_videos import FIGURE_PACKAGES, INSTALL, PACKAGES, VIDEOS, ensure_packages, missing_packages, packaged_video
+from .demo_search import EXAMPLE_SEARCH, TEXT_SEARCH, DemoSearch, QueryResult, run_query
+from .demo_videos import VIDEOS, ensure_videos, is_installed, packaged_video
 from .figure import draw_figure, is_demo_figure
-from .video_timeline import CONFIDENCE_THRESHOLD, VideoTimeline, best_label_per_class, most_similar_pair
 
-MODEL = "tf_efficientnet_lite0"
+log = logging.getLogger(__name__)
+
+FPS = 4  # enough to find a moment of one second
 FIGURE_NAME = "demo.png"
-WITH_FIGURE = """
-The figure plots all of this over time, along with self-similarity:
-
-  {figure}"""
-WITHOUT_FIGURE = f"""
-Shots, motion and the figure need more packages: {INSTALL}"""
-CLOSING = f"""
-The features of each video are saved with one embedding per frame. In Python, video_features.load_features reads them:
-
-  {{features}}
-
-The labels are ImageNet classes from a small model, so some are wrong. Next, try a video of your own:
-
-  video-features extract timm VIDEO.mp4 --model {MODEL} --show-pred"""
+PROGRAM = "video-features"
 
 
 def run_demo(output: Path) -> int:
     """Run the demo, writing its files to `output`, and return the exit status."""
-    skip_collection_at_exit()
-    ensure_packages(PACKAGES, cache_folder() / "demo")
-    has_figure = has_opencv() and not missing_packages(FIGURE_PACKAGES)
+    ensure_videos(cache_folder() / "demo")
+    videos = [packaged_video(name) for name in VIDEOS]
     folder = GuardedFolder(output, "demo", WriteGuard(), is_demo_figure)
-    if has_figure:
+    can_draw = is_installed("matplotlib")
+    if can_draw:
         folder.check(FIGURE_NAME)
-    shot_model = ", and TransNetV2 for shots" if has_figure else ""
-    click.echo(f"Features of {pluralize(len(VIDEOS), 'short video')}: {MODEL} (ImageNet) on every frame{shot_model}")
-    timelines = []
-    paths = [packaged_video(name) for name in VIDEOS]
-    features = ["timm", "shots", "quality"] if has_figure else ["timm"]
-    outcomes = list(extract(paths, features, timm={"model": MODEL}, show_pred=True, output=output, progress=True))
-    extracted = {}
-    for outcome in outcomes:
-        if outcome.features is None:
-            print_outcome(outcome)
-            return EXIT_FAILED
-        extracted[outcome.location, outcome.feature] = outcome.features
-    for path in paths:
-        results = [extracted[str(path), feature] for feature in features]
-        timeline = VideoTimeline(path, *results)
-        timelines.append(timeline)
-        click.echo("\n".join(["", *describe_timeline(timeline)]))
-    if has_figure:
+
+    demo, run = _prepare_extraction(videos, output)
+    summary = run.run()
+    for outcome in summary.failures:
+        print_outcome(outcome)
+    if summary.failures:
+        return EXIT_FAILED
+    click.echo(summary.text, err=True)
+
+    results = [run_query(demo, query, output, videos) for query in demo.queries]
+    click.echo(f"\nThe best hit of each query, with {demo.title}:\n\n{_format_hits(results)}\n")
+    if can_draw:
         with folder.write(FIGURE_NAME) as temporary:
-            draw_figure(timelines, temporary)
-        click.echo(WITH_FIGURE.format(figure=output / FIGURE_NAME))
+            draw_figure(results, demo.title, temporary)
+        click.echo(f"The frames, and each query's scores over time: {output / FIGURE_NAME}")
     else:
-        click.echo(WITHOUT_FIGURE)
-    embeddings_file = next(file for file in outcomes[0].files if str(file).endswith("_timm.npy"))
-    click.echo(CLOSING.format(features=embeddings_file))
+        click.echo(missing_extra_message("A figure of the scores over time", "demo"))
+    click.echo("\nNext, extract, search and view your own videos:\n")
+    for command in _list_next_commands(demo):
+        click.echo(f"  {_find_program()} {command}")
     return EXIT_OK
 
 
-def describe_timeline(timeline: VideoTimeline) -> Iterator[str]:
-    """Yield the lines that summarize a video: shots, labels, motion, loudness and similar frames."""
-    starts = timeline.frames.start_seconds
-    cuts = timeline.cut_seconds
-    yield f"{timeline.path.name}: {timeline.end_seconds:.1f} s, {timeline.size}, {timeline.frames.fps:.4g} fps"
-    if timeline.shots is not None:
-        times = ", ".join(f"{seconds:.2f}" for seconds in cuts)
-        where = f": cuts at {times} s" if cuts else ", no cut"
-        yield f"  shots    {len(cuts) + 1}{where}"
-    frequent = ", ".join(f"{name} {share:.0%}" for name, share in timeline.top_labels.items())
-    yield f"  top-1    {frequent} of the frames"
-    best = best_label_per_class(timeline.labels)
-    confident = ", ".join(
-        f"{label.name} (p = {label.probability:.2f}) at {label.start_seconds:.2f} s" for label in best
-    )
-    yield f"  p ≥ {CONFIDENCE_THRESHOLD}  {confident or 'none'}"
-    if timeline.quality is not None:
-        measures = timeline.quality.measures
-        camera, objects = measures["camera_motion"].mean(), measures["object_motion"].mean()
-        yield f"  motion   camera {camera:.3f}, objects {objects:.3f} (shorter sides of the frame per second)"
-        if timeline.has_audio:
-            yield f"  audio    up to {measures['loudness'].max():.0f} LUFS"
-    if pair := most_similar_pair(timeline.similarities, starts, timeline.first_frames):
-        first, second, cosine = pair
-        where = "in different shots" if cuts else "a second or more apart"
-        yield f"  similar  {starts[first]:.2f} s and {starts[second]:.2f} s, {where} (cosine {cosine:.2f})"
+def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearch, Run]:
+    """Download CLIP's weights, or else ResNet's, and return the search for that model with its unstarted run."""
+
+    def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
+        return demo, extract(videos, demo.feature, model=demo.model, fps=FPS, output=output)
+
+    try:
+        return prepare(TEXT_SEARCH)
+    except WeightsError as error:
+        clip_error = error
+    reason = clip_error.problem if isinstance(clip_error, DownloadError) else clip_error
+    log.warning(Message("CLIP is not available, so the demo searches by example frames instead of text: {}", reason))
+    try:
+        return prepare(EXAMPLE_SEARCH)
+    except DownloadError as error:
+        cause = f"the demo needs CLIP or {EXAMPLE_SEARCH.model}, and neither is available"
+        raise WeightsError(Message("{}. {}", cause, clip_error)) from error
+
+
+def _format_hits(results: Sequence[QueryResult]) -> str:
+    rows = []
+    for result in results:
+        hit = result.best_hit
+        time_range = f"{hit.start_seconds:.1f} to {hit.end_seconds:.1f} s"
+        rows.append([result.title, result.video.name, time_range, f"{hit.score:.3f}"])
+    return format_full_table(["query", "video", "time", "score"], rows)
+
+
+def _list_next_commands(demo: DemoSearch) -> list[str]:
+    if demo.is_by_text:
+        model, query = demo.feature, '"a dog jumps over a fence"'
+    else:
+        model, query = demo.model, "--image photo.jpg"
+    return [f"extract {model} videos/ -r --fps 1 -o index", f"search index {query}", "view index --open"]
+
+
+def _find_program() -> str:
+    """Return how to start this package's command. After `make demo`, its environment is not activated."""
+    if shutil.which(PROGRAM):
+        return PROGRAM
+    if Path(sys.argv[0]).stem == PROGRAM:
+        return shell_quote(sys.argv[0])
+    return shell_quote(sys.executable, "-m", "video_features")
