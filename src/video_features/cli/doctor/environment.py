@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import importlib.metadata
 import logging
 import platform
-import re
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 
 from ... import __version__
@@ -18,11 +15,11 @@ from ...runtimes.devices import available_devices, describe_device, unusable_gpu
 from ...runtimes.memory_budget import format_gigabytes, machine_memory
 from ...storage.disk_cache import cache_folder, torch_hub_folder
 from ...weights.hub_cache import hub_cache_root
+from .extras import PROJECT, describe_extras, describe_versions, list_requirements
 
 log = logging.getLogger(__name__)
 
 CODECS = ("h264", "hevc", "av1", "vp9", "vp8", "mpeg4", "mpeg2video", "prores", "aac", "mp3", "opus", "flac")
-DEVELOPMENT_EXTRAS = ("dev", "docs")
 
 
 def describe_environment() -> Iterator[tuple[str, str]]:
@@ -31,11 +28,11 @@ def describe_environment() -> Iterator[tuple[str, str]]:
         "version": lambda: [f"video_features {__version__}"],
         "python": lambda: [f"{platform.python_version()} ({platform.python_implementation()})"],
         "system": lambda: [f"{platform.platform()}, {format_gigabytes(machine_memory())} of memory"],
-        "packages": lambda: [_describe_versions(_read_requirements()[None])],
+        "packages": lambda: [describe_versions(list_requirements(PROJECT))],
         "pytorch": _describe_pytorch,
         "devices": _describe_devices,
         "decoders": _describe_decoders,
-        "extras": _describe_extras,
+        "extras": describe_extras,
         "caches": _describe_caches,
     }
     for topic, describe in sections.items():
@@ -46,37 +43,6 @@ def describe_environment() -> Iterator[tuple[str, str]]:
             lines = [f"error: {format_exception(error)}"]
         for number, line in enumerate(lines):
             yield "" if number else topic, line
-
-
-def _read_requirements() -> dict[str | None, list[str]]:
-    """Return the packages that each extra needs. The key None holds the core dependencies."""
-    packages: dict[str | None, list[str]] = defaultdict(list)
-    for requirement in importlib.metadata.requires("video_features") or []:
-        extra = re.search(r"""extra == ['"](.+?)['"]""", requirement)
-        extra_name = extra[1] if extra else None
-        package = re.split(r"[^\w.-]", requirement)[0]  # without the version and the markers
-        packages[extra_name].append(package)
-    return packages
-
-
-def _find_version(package: str) -> str | None:
-    try:
-        return importlib.metadata.version(package)
-    except importlib.metadata.PackageNotFoundError:
-        return None
-
-
-def _describe_versions(packages: list[str]) -> str:
-    return ", ".join(f"{package} {_find_version(package) or 'missing'}" for package in dict.fromkeys(packages))
-
-
-def _describe_extras() -> list[str]:
-    extras = {
-        name: packages for name, packages in _read_requirements().items() if name and name not in DEVELOPMENT_EXTRAS
-    }
-    missing = [name for name, packages in extras.items() if not all(map(_find_version, packages))]
-    installed = [f"{name}: {_describe_versions(packages)}" for name, packages in extras.items() if name not in missing]
-    return [*installed, f"not installed: {', '.join(missing)}"] if missing else installed
 
 
 def _describe_pytorch() -> list[str]:
