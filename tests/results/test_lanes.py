@@ -111,6 +111,11 @@ def test_figure_shows_the_lanes() -> None:
         features(np.zeros((0, 3)), [], []).plot()
 
 
+def test_only_a_figure_with_colors_explains_them() -> None:
+    assert "colors" in features(np.eye(3), [0, 1, 2], [1, 2, 3]).plot().get_supxlabel()
+    assert features(np.ones((2, 2, 16, 24)), [0, 1], [1, 2]).plot().get_supxlabel() == ""  # optical flow
+
+
 def test_brief_confident_class_has_a_lane() -> None:
     classes = [
         Prediction(k, k + 1, (ClassScore(f"{k % 9}", 0, 0.3) if k else ClassScore("shot", 0, 1),)) for k in range(99)

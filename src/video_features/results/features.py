@@ -358,8 +358,11 @@ class Features(Generic[Array]):
     def plot(self) -> Figure:
         """Plot the features over time, and return the Matplotlib figure.
 
-        Similar embeddings get similar colors. With predictions, each top class gets a heat map row. For optical flow,
-        a curve shows the mean magnitude in pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
+        Similar embeddings get similar colors: their first three principal components are red, green and blue. These
+        are fitted to each video, so the colors of two figures cannot be compared.
+
+        With predictions, each top class gets a heat map row. For optical flow, a curve shows the mean magnitude in
+        pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
         The figure belongs to pyplot: `plt.show()` shows it, and `plt.close(figure)` frees it.
 
         Raises:

@@ -17,8 +17,12 @@ if TYPE_CHECKING:
 MAX_PLOT_BINS = 2000
 FIGURE_WIDTH, STRIP_HEIGHT, CURVE_HEIGHT = 9.0, 0.45, 1.1  # inches
 LANE_GAP, TITLE_AND_AXIS_HEIGHT = 0.3, 0.6  # inches
+CAPTION_HEIGHT = 0.2  # inches
 CURVE_LABEL_WIDTH = 18  # characters
 TITLE_COLOR, LABEL_COLOR = "#24292f", "#656d76"
+COLOR_CAPTION = (
+    "Similar colors mean similar embeddings: their first three principal components are red, green and blue."
+)
 
 
 def plot_features(features: FeaturesLike, title: str) -> Figure:
@@ -31,7 +35,11 @@ def plot_features(features: FeaturesLike, title: str) -> Figure:
 def draw_lanes(figure: Figure, lanes: list[Lane], title: str) -> Figure:
     """Draw lanes below each other, with a shared time axis."""
     heights = [CURVE_HEIGHT if lane.curves else STRIP_HEIGHT for lane in lanes]
-    figure.set_size_inches(FIGURE_WIDTH, sum(heights) + LANE_GAP * len(lanes) + TITLE_AND_AXIS_HEIGHT)
+    height = sum(heights) + LANE_GAP * len(lanes) + TITLE_AND_AXIS_HEIGHT
+    if any(lane.colors is not None for lane in lanes):
+        figure.supxlabel(COLOR_CAPTION, fontsize=8, color=LABEL_COLOR)
+        height += CAPTION_HEIGHT
+    figure.set_size_inches(FIGURE_WIDTH, height)
     figure.set_layout_engine("constrained")
     grid = figure.subplots(len(lanes), 1, sharex=True, squeeze=False, height_ratios=heights)
     for lane, axes in zip(lanes, grid[:, 0], strict=True):
