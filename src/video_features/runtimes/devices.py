@@ -41,6 +41,7 @@ PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
 # From PyTorch, cuBLAS, cuDNN 9, and MPS (for a single tensor).
 OUT_OF_MEMORY_MESSAGES = ("out of memory", "_STATUS_ALLOC_FAILED", "_ALLOCATION_FAILED", "Invalid buffer size")
+DEVICE_NAME = re.compile(r"cpu|mps|cuda:[0-9]+")
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
 
 
@@ -70,7 +71,8 @@ def choose_device(requested: str | None) -> Device:
         return CPU
     if requested is not None and "," in requested:
         raise SettingsError(
-            Message("{device} takes one device"), hints=[Hint("for several, use {devices}", devices=requested)]
+            Message("{device} takes one device"),
+            hints=[Hint("for several, use {devices}", devices=_spell_indices(requested))],
         )
     available = {str(device): device for device in available_devices()}
     if requested is None:
@@ -83,13 +85,30 @@ def choose_device(requested: str | None) -> Device:
         log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(available))
         return default
     name = "cuda:0" if requested in ("cuda", "gpu") else requested
+    if not DEVICE_NAME.fullmatch(name):
+        raise _explain_device_name(name)
     if name in available:
         log.debug("Using %s, as requested", name)
         return replace(available[name], is_provisional=False)
     reason = unusable_gpus().get(name)
     if reason:
         raise SettingsError(f"device {requested!r} cannot be used (available: {', '.join(available)}): {reason}")
-    raise SettingsError(f"device {requested!r} is not available on this machine; available: {', '.join(available)}")
+    raise SettingsError(f"device {name!r} is not available on this machine; available: {', '.join(available)}")
+
+
+def _spell_indices(names: str) -> list[str]:
+    """Return `cuda:0` and `cuda:1` for "0,1"."""
+    return [f"cuda:{name}" if name.isdigit() else name for name in map(str.strip, names.split(","))]
+
+
+def _explain_device_name(name: str) -> SettingsError:
+    """Return the error for a name that no machine has, such as `0` or `GPU:1`."""
+    gpu = re.fullmatch(r"(?:cuda|gpu)?[:_ ]?([0-9]*)", name, re.IGNORECASE)
+    if gpu is not None:
+        hint = f"write cuda:{int(gpu[1] or 0)}"
+    else:
+        hint = "write cpu, mps, or cuda:N for the NVIDIA or AMD GPU with the index N"
+    return SettingsError(f"{name!r} is not the name of a device", hints=[hint])
 
 
 def _warn_if_full(gpu: Device) -> None:
