@@ -121,7 +121,7 @@ def test_output_formats_are_the_builtin_ones() -> None:
 
 @pytest.mark.parametrize("function", CALLS)
 def test_only_given_keywords_are_passed_on(function: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    def report(features: Any, settings: dict[str, Any], videos: Any = ()) -> None:
+    def report(features: Any, settings: dict[str, Any], *others: Any) -> None:
         raise LookupError(settings)
 
     monkeypatch.setattr(Request, "from_settings", report)

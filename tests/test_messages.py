@@ -36,9 +36,9 @@ def test_each_interface_shows_the_hints_that_it_can_follow() -> None:
 @pytest.mark.parametrize(
     ("setting", "keyword", "option"),
     [
-        (Setting("extraction_fps"), "extraction_fps", "--fps"),
-        (Setting("extraction_fps", 2.0), "extraction_fps=2", "--fps 2"),
-        (Setting("hf_video.extraction_fps", 2), 'hf_video={"extraction_fps": 2}', "--hf_video.fps 2"),
+        (Setting("extraction_fps"), "fps", "--fps"),
+        (Setting("extraction_fps", 2.0), "fps=2", "--fps 2"),
+        (Setting("hf_video.extraction_fps", 2), 'hf_video={"fps": 2}', "--hf_video.fps 2"),
         (Setting("me/net.stack_size", 8), '**{"me/net.stack_size": 8}', "--me/net.stack-size 8"),
         (Setting("layer", 0), "layer=0", "--layer 0"),
         (Setting("isolate", False), "isolate=False", "--no-isolate"),

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from video_features import SettingsError, plan
+from video_features._utils.hints import ConfigKeys, render
 from video_features.cli.demo import packaged_video
 from video_features.extraction import Extractor, Stream
 from video_features.extraction.preprocessing.image_transform import ImageTransform
@@ -133,7 +134,7 @@ class FamilyInfo:
 
 
 def describe_setting(field: dataclasses.Field[Any]) -> Setting:
-    help, _, documented = field.metadata["help"].partition("[default: ")
+    help, _, documented = render(field.metadata["help"], ConfigKeys()).partition("[default: ")
     default = documented.rstrip("] ") or format_value(field.default)
     return Setting(field.name, default, help.strip())
 

@@ -10,7 +10,7 @@ from typing import Any, Literal, overload
 import numpy as np
 import numpy.typing as npt
 
-from ._utils.option_names import ALIASES
+from ._utils.hints import find_keyword_spellings, names_keywords_as_written
 from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
 from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
@@ -29,6 +29,7 @@ from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
 from .media.video_reader import VideoReader
 from .media.video_spec import Video
+from .messages import ALIASES, Message, Setting, join_messages
 from .models import registry
 from .models.base import ModelFamily
 from .models.custom.arguments import open_models
@@ -47,6 +48,7 @@ from .runner.convert import convert
 from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.lazy_run import Run, RunSummary
+from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
@@ -114,9 +116,10 @@ class _Default:
 DEFAULT: Any = _Default()
 
 
+@names_keywords_as_written
 def extract(
     paths: VideoInputs,
-    features: Model | Sequence[Model] | None = None,
+    features: Model | Extractor | Sequence[Model | Extractor] | None = None,
     *,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
@@ -174,6 +177,7 @@ def extract(
             frames, and videos in memory: bytes, a binary file, a cell of `datasets`, or torchcodec's `VideoDecoder`.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
             video is decoded once for all of them. May be omitted with a `recipe`. For your own model, see `load`.
+            An extractor from `load` keeps its settings and its device; a keyword that would change them is an error.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
@@ -279,9 +283,11 @@ def extract(
         observer = ProgressObserver(job.total, on_long_run=job.suggest_fast) if shows_progress else None
         return job.restore_order(job.outcomes(observer))
 
-    return Run("extract", start, job.root, num_features=len(job.names), progress=progress)
+    spellings = find_keyword_spellings(settings)
+    return Run("extract", start, job.root, num_features=len(job.names), progress=progress, spellings=spellings)
 
 
+@names_keywords_as_written
 def load(
     feature: Model,
     *,
@@ -397,14 +403,18 @@ def load(
         runtime=runtime,
         dtype=dtype,
     )
+    if isinstance(feature, Extractor):
+        raise SettingsError(f"{feature.name} is already loaded", hints=["for other settings, pass its name to load"])
     names, settings = open_models([feature], settings | _drop_defaults(transform=transform))
     settings = _rename_to_settings(settings, names)
     misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
     if misplaced:
-        raise SettingsError(
-            f"load does not take {' or '.join(sorted(misplaced))}: give source_fps to the method of the extractor, "
-            "load(…).extract(video, source_fps=…), and other settings of a run to the function video_features.extract"
-        )
+        if misplaced == {"source_fps"}:
+            hint = "give it with the video: load(…).extract(video, source_fps=…)"
+        else:
+            hint = "give the settings of a run to video_features.extract(videos, load(…), …)"
+        names_text = join_messages(" or ", map(Setting, sorted(misplaced)))
+        raise SettingsError(Message("load does not take {}", names_text), hints=[hint])
     request = Request.from_settings(names, {**settings, "device": device, "show_pred": show_pred})
     # Worker processes load the files again, perhaps after the working directory has changed.
     features = {
@@ -412,14 +422,16 @@ def load(
         for name, feature_settings in request.features.items()
     }
     (extractor,) = replace(request, features=features).build_extractors()
-    loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name))
+    given = [name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES]
+    loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name), given)
     defer_conversions(loaded)
     return loaded
 
 
+@names_keywords_as_written
 def plan(
     paths: VideoInputs,
-    features: Model | Sequence[Model] | None = None,
+    features: Model | Extractor | Sequence[Model | Extractor] | None = None,
     *,
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
@@ -501,7 +513,7 @@ def plan(
 
 @overload
 def embed_text(
-    feature: str,
+    feature: str | Extractor,
     texts: str | Sequence[str],
     *,
     pool: Literal["tokens"],
@@ -515,7 +527,7 @@ def embed_text(
 ) -> list[npt.NDArray[np.float32]]: ...
 @overload
 def embed_text(
-    feature: str,
+    feature: str | Extractor,
     texts: str | Sequence[str],
     *,
     pool: Literal["mean", "cls", "embedding", "step"] | None = ...,
@@ -527,8 +539,9 @@ def embed_text(
     output: str | PathLike[str] | None = ...,
     **settings: Any,
 ) -> npt.NDArray[np.float32]: ...
+@names_keywords_as_written
 def embed_text(
-    feature: str,
+    feature: str | Extractor,
     texts: str | Sequence[str],
     *,
     model: str = DEFAULT,
@@ -543,7 +556,8 @@ def embed_text(
     """Embed texts into the same space as a feature's video or audio embeddings.
 
     Args:
-        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP.
+        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP. Or its
+            extractor from `load`, which has the settings, and keeps the text encoder in memory between calls.
         texts: One or more non-empty strings.
         pool: With "tokens", the text encoder's last hidden state instead of its embedding.
         output: A .npy file to also save the embeddings to. Tokens are padded with zeros to the longest text, unless
@@ -562,13 +576,15 @@ def embed_text(
 
     Examples:
         ```python
-        embeddings = load("clip", normalize=True).extract("video.mp4").embeddings
-        similarity = embeddings @ embed_text("clip", "a dog jumps over a fence", normalize=True)[0]
+        clip = load("clip", normalize=True)
+        similarity = clip.extract("video.mp4").embeddings @ embed_text(clip, "a dog jumps over a fence")[0]
         ```
     """
     # A name has no spaces, unless it is the path of a checkpoint folder.
     is_text = not isinstance(feature, str) or (" " in feature.strip() and not is_input_path(feature))
-    if is_text and isinstance(texts, str) and texts in list_names():
+    if isinstance(texts, Extractor):
+        raise SettingsError("the arguments are swapped: the extractor comes first, as in embed_text(extractor, texts)")
+    if is_text and not isinstance(feature, Extractor) and isinstance(texts, str) and texts in list_names():
         raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
     texts = list(texts) if isinstance(texts, Iterable) and not isinstance(texts, str) else [texts]
     if not texts or not all(isinstance(text, str) and text.strip() for text in texts):
@@ -582,6 +598,8 @@ def embed_text(
         precision=precision,
     )
     (extractor,) = _create_request([feature], settings).build_extractors()
+    if isinstance(feature, Extractor):  # building has checked the keywords and the checkpoint
+        extractor = feature
     guard = WriteGuard(checkpoint_inputs(extractor))
     if output is not None:
         guard.check(output)  # before the model is loaded
@@ -594,9 +612,16 @@ def embed_text(
 
 def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInputs = ()) -> Request:
     features = None
+    loaded: dict[str, LoadedExtractor] = {}
+    if isinstance(models, Extractor):
+        models = [models]
+    if isinstance(models, Iterable) and not isinstance(models, str) and not callable(models):  # unlike nn.Sequential
+        models, loaded = name_extractors(models)
     if models is not None:
         features, keywords = open_models(models, keywords)
-    return Request.from_settings(features, _rename_to_settings(keywords, features), paths)
+    if features and loaded:
+        keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
+    return Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
 
 
 def _drop_defaults(**keywords: Any) -> dict[str, Any]:
@@ -636,6 +661,8 @@ def _check_argument_order(function: str, paths: object, features: object) -> Non
         return value[0] if isinstance(value, list | tuple) and value else value
 
     path, feature = first_item(paths), first_item(features)
+    if isinstance(path, Extractor):
+        raise SettingsError(f"the arguments are swapped: the videos come first, as in {function}(videos, extractor)")
     if is_input(feature) and isinstance(path, str) and not is_input(path):
         raise SettingsError(
             f"the arguments are swapped: the videos come first, as in {function}(videos, {short_repr(paths)})"

@@ -17,6 +17,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+# {setting: its keyword and option}. Config files and metadata use the settings' own names, which work everywhere.
+ALIASES = {
+    "output_path": "output",
+    "model_name": "model",
+    "extraction_fps": "fps",
+    "on_extraction": "format",
+    "file_with_video_paths": "from_list",
+    "colours": "colors",
+}
+
 
 @dataclass(frozen=True)
 class Setting:
@@ -32,15 +42,20 @@ class Setting:
         object.__setattr__(self, "value", _to_json_value(self.value))
 
     def __str__(self) -> str:
+        return self.as_keyword(ALIASES)
+
+    def as_keyword(self, spellings: Mapping[str, str]) -> str:
+        """Return `fps=1` or `clip={"fps": 1}`, under the name that `spellings` has for the setting, if any."""
+        prefix, dot, name = self.name.rpartition(".")
+        name = spellings.get(name, name)
         if self.value is None:
-            return self.name
+            return f"{prefix}{dot}{name}"
         value = f'"{self.value}"' if isinstance(self.value, str) else self.value
-        prefix, _, name = self.name.rpartition(".")
         if not prefix:
             return f"{name}={value}"
         if prefix.isidentifier():
             return f'{prefix}={{"{name}": {value}}}'
-        return f'**{{"{self.name}": {value}}}'
+        return f'**{{"{prefix}.{name}": {value}}}'
 
 
 Parts = tuple[str | Setting, ...]
@@ -97,9 +112,9 @@ class Message(str):
         return cls.from_parts(_fill(template, values, settings), [*inherited, *hints])
 
     @classmethod
-    def from_parts(cls, parts: Parts, hints: Iterable[AnyHint] = ()) -> Message:
+    def from_parts(cls, parts: Parts, hints: Iterable[AnyHint] = (), speller: Speller = str) -> Message:
         groups = tuple(hint if isinstance(hint, tuple) else either(hint) for hint in hints)
-        message = str.__new__(cls, _spell_message(parts, groups, str))
+        message = str.__new__(cls, _spell_message(parts, groups, speller))
         message.parts = parts
         message.hints = groups
         return message

@@ -109,7 +109,10 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
     [
         (["extract", "resnett", "a.mp4"], "unknown feature 'resnett': did you mean resnet"),
         (["extract", "resnet"], "no videos: give one or more paths"),
-        (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet --model 'resnet181': did you"),
+        (
+            ["extract", "resnet", "a.mp4", "--model-name", "resnet181"],
+            "unknown resnet --model-name 'resnet181': did you",
+        ),
         (["extract", "clip", "a.mp4", "--model-name", "vit-b/32"], "did you mean ViT-B/32"),
         (["extract", "timm", "a.mp4"], "timm needs a --model"),
         (["extract", "resnet", "a.mp4", "--batch-size", "two"], "--batch-size must be a whole number, got 'two'"),
@@ -117,7 +120,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "a.mp4", "--extraction-fps", "1", "--extraction-total", "2"], "mutually exclusive"),
         (
             ["extract", "resnet", "a.mp4", "--on-extraction", "save"],
-            "unknown --format 'save': available: print, hdf5, ",
+            "unknown --on-extraction 'save': available: print, hdf5, ",
         ),
         (["extract", "resnet", "a.mp4", "--device", "cuda:99"], "device 'cuda:99' is not available on this machine"),
         (["extract", "resnet", "a.mp4", "--device", "cpu,cpu"], "device takes one device; for several, use --devices"),
@@ -133,12 +136,12 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["models", "timm", "zzz"], "no timm model has 'zzz' in its name"),
         (["models", "tim"], "unknown feature 'tim': did you mean timm?"),
         # An unset shell variable: --output-path "$OUT".
-        (["extract", "resnet", "a.mp4", "--output-path", ""], "--output is empty; was a shell variable unset?"),
+        (["extract", "resnet", "a.mp4", "--output-path", ""], "--output-path is empty; was a shell variable unset?"),
         (["status", ""], "folder: an empty path"),
         (["demo", "--output", ""], "--output is empty"),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-fps", "1e-9"],
-            "--fps must be at least 0.00001, got 1e-09 (from one frame a day to",
+            "--extraction-fps must be at least 0.00001, got 1e-09 (from one frame a day to",
         ),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-total", "1000000000"],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 import numpy as np
@@ -12,6 +13,7 @@ import yaml
 from support.media_files import gray_frames, write_video
 from support.platforms import IS_WINDOWS
 from video_features import SettingsError
+from video_features._utils.hints import ConfigKeys, render
 from video_features.cli import reference
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
 
@@ -168,8 +170,9 @@ def test_output_path_and_tmp_path_must_differ(words: list[str]) -> None:
     ],
 )
 def test_values_that_are_missing_are_explained(words: list[str], message: str) -> None:
-    with pytest.raises(SettingsError, match=message):
+    with pytest.raises(SettingsError) as error:
         dotlist_to_request(parse_dotlist([*RESNET, *words]))
+    assert re.search(message, render(error.value, ConfigKeys()))
 
 
 def test_last_value_of_a_repeated_key_wins(caplog: pytest.LogCaptureFixture) -> None:

@@ -10,6 +10,8 @@ from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
 from video_features import SettingsError, extract
+from video_features._utils.hints import ConfigKeys, render
+from video_features._utils.logs import get_record_message
 from video_features.cli import reference
 from video_features.cli.main import cli
 
@@ -26,7 +28,7 @@ def test_on_the_command_line(video: Path, tmp_path: Path, caplog: pytest.LogCapt
     given = "--extraction-fps", "", "--colour.weights", " ", "--device", "", "--file-with-video-paths", ""
     found = CliRunner().invoke(cli, ["extract", "colour", str(video), *given, "--dry-run"])
     assert found.exit_code == 0 and "10 frames → 10 time steps" in found.stdout
-    for name in ("extraction_fps", "colour.weights", "device", "file_with_video_paths"):
+    for name in ("fps", "colour.weights", "device", "from_list"):
         assert caplog.messages.count(f"{name} is empty and counts as not set; is a shell variable unset?") == 1
     caplog.clear()
 
@@ -45,7 +47,9 @@ def test_in_words_of_the_reference_tool(
     words = [f"video_paths={video}", "feature_type=colour", "extraction_fps=", "weights=''", "device=", "dry_run=true"]
     assert reference.main(words) == 0
     assert "10 frames → 10 time steps" in capsys.readouterr().out
-    assert "extraction_fps is empty and counts as not set" in caplog.text
+    assert "extraction_fps is empty and counts as not set" in render(
+        get_record_message(caplog.records[0]), ConfigKeys()
+    )
 
 
 def test_in_python_but_not_for_outputs(video: Path, caplog: pytest.LogCaptureFixture) -> None:

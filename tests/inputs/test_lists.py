@@ -260,8 +260,8 @@ def test_previous_outputs_are_not_inputs(tmp_path: Path, caplog: pytest.LogCaptu
     assert not caplog.text
     assert sources(tmp_path, None, tmp_path) == videos[:2]
     assert sources(tmp_path, "**/*.mp4", tmp_path / "out") == videos[:2]
-    assert "skipped 1 file in output_path" in caplog.text
-    with pytest.raises(SettingsError, match=r'skipped 1 file in output_path=.*out"; .* give that folder itself'):
+    assert "skipped 1 file in output" in caplog.text
+    with pytest.raises(SettingsError, match=r'skipped 1 file in output=.*out"; .* give that folder itself'):
         collect_videos(tmp_path, "out/*.mp4", tmp_path / "out")
 
 

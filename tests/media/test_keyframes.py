@@ -359,7 +359,7 @@ def test_settings_are_recorded_only_when_used(folder: Path) -> None:
         ({"max_gap_seconds": 5}, "max_gap_seconds applies only to keyframes"),
         ({"keyframes": True, "extraction_total": 5}, "mutually exclusive"),
         ({"keyframes": True, "min_gap_seconds": 3, "max_gap_seconds": 2}, "less than min_gap_seconds=3"),
-        ({"keyframes": True, "extraction_fps": 0.1, "max_gap_seconds": 2}, "extraction_fps=0.1"),
+        ({"keyframes": True, "extraction_fps": 0.1, "max_gap_seconds": 2}, "at fps=0.1"),
         ({"min_change": 4}, "at most 1"),
     ],
 )

@@ -87,5 +87,5 @@ def test_model_failure_affects_only_its_feature(
 def test_unwritable_output_folder_is_explained(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(2))
     (tmp_path / "file").write_text("in the way")
-    with pytest.raises(OutputError, match=r'output_path=.*file": is a file; give a folder'):
+    with pytest.raises(OutputError, match=r'output=.*file": is a file; give a folder'):
         extract(video, "timm", model="tf_efficientnet_lite0", output=tmp_path / "file")

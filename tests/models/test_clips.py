@@ -206,7 +206,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
         (
             "torchvision_video",
             {"model": "r3d"},
-            "unknown torchvision_video model_name 'r3d': did you mean r3d_18 or r3d_18.KINETICS400_V1?",
+            "unknown torchvision_video model 'r3d': did you mean r3d_18 or r3d_18.KINETICS400_V1?",
         ),
         (
             "torchvision_video",

@@ -744,9 +744,7 @@ def test_missing_preview_is_generated_and_stale_one_removed(run: Callable[..., O
 
 def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpoint: Standin) -> None:
     for settings in ({"output": None}, {"format": "print"}):
-        with pytest.raises(
-            SettingsError, match="preview writes a video next to the features, so it needs an output_path"
-        ):
+        with pytest.raises(SettingsError, match="preview writes a video next to the features, so it needs an output "):
             run(preview=True, **settings)
     with pytest.raises(SettingsError, match="load writes no files, so it cannot write a preview"):
         load("pwc", preview=True, weights=synthetic_checkpoint("pwc", "pwc"))

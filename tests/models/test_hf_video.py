@@ -288,7 +288,7 @@ def test_unknown_architecture_needs_extraction_fps(
 ) -> None:
     monkeypatch.setattr(hf_video, "ENCODER_TRAITS", {})
     folder = str(checkpoint("videomae"))
-    with pytest.raises(SettingsError, match=r"the frame rate for .* is not known; give extraction_fps"):
+    with pytest.raises(SettingsError, match=r"the frame rate for .* is not known; give fps"):
         load("hf_video", model=folder, device="cpu")
     extractor = load("hf_video", model=folder, fps=25, device="cpu")
     assert len(extractor.extract(frames, source_fps=25)) == 2

@@ -159,6 +159,6 @@ def test_video_without_audio_is_not_applicable(checkpoint: Path, tmp_path: Path)
 
 
 def test_fps_must_divide_the_sample_rate(checkpoint: Path) -> None:
-    with pytest.raises(SettingsError, match=r"extraction_fps=29\.97 does not divide the audio sample rate"):
+    with pytest.raises(SettingsError, match=r"^fps=29\.97 does not divide the audio sample rate"):
         load("pe_av", model=str(checkpoint), fps=29.97, device="cpu")
     load("pe_av", model=str(checkpoint), fps=29.97, modality="video", device="cpu")

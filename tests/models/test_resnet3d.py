@@ -181,10 +181,10 @@ def test_i3d_resnet50_loads_converted_checkpoint(tmp_path: Path, caffe2: Caffe2)
 
 @slow
 def test_error_names_the_variant_that_fits_the_checkpoint(caffe2: Caffe2) -> None:
-    message = r'i3d_nonlocal\.pkl: not the weights of this model, but of nonlocal; .*give model_name="nonlocal"'
+    message = r'i3d_nonlocal\.pkl: not the weights of this model, but of nonlocal; .*give model="nonlocal"'
     with pytest.raises(WeightsError, match=message):
         load("i3d_resnet50", weights=caffe2("i3d_nonlocal"), device="cpu")
-    with pytest.raises(WeightsError, match=r'but of slowfast_r50; .*wrong shape.*give model_name="slowfast_r50"'):
+    with pytest.raises(WeightsError, match=r'but of slowfast_r50; .*wrong shape.*give model="slowfast_r50"'):
         load("slowfast", model="slowfast_4x16_r50", weights=caffe2("slowfast_r50"), device="cpu")
 
 
@@ -208,13 +208,13 @@ def test_caffe2_pickle_executes_no_code(tmp_path: Path) -> None:
         (
             "slowfast",
             {"model": "slowfast_r5"},
-            "unknown slowfast model_name 'slowfast_r5': did you mean slowfast_r50",
+            "unknown slowfast model 'slowfast_r5': did you mean slowfast_r50",
         ),
         ("i3d_resnet50", {"stack_size": 6}, "i3d_resnet50 needs a stack_size of at least 7, got 6"),
         (
             "i3d_resnet50",
             {"model": "non-local"},
-            "unknown i3d_resnet50 model_name 'non-local': did you mean nonlocal",
+            "unknown i3d_resnet50 model 'non-local': did you mean nonlocal",
         ),
     ],
 )

@@ -109,7 +109,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Standin,
     ("settings", "message"),
     [
         ({"stack_size": 15}, "videomae_v2 takes frames in pairs: stack_size must be even, got 15"),
-        ({"model": "vit_small"}, "unknown videomae_v2 model_name 'vit_small': did you mean vit_small_patch16_224"),
+        ({"model": "vit_small"}, "unknown videomae_v2 model 'vit_small': did you mean vit_small_patch16_224"),
     ],
 )
 def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:

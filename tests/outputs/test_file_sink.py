@@ -155,7 +155,7 @@ def test_other_json_with_the_name_of_a_sidecar_needs_overwrite(tmp_path: Path, c
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"settings": {"extraction_fps": 5.0}}, r"other settings \(extraction_fps was not set and is 5\)"),
+        ({"settings": {"extraction_fps": 5.0}}, r"other settings \(fps was not set and is 5\)"),
         ({"sha256": "cd"}, r"other settings \(other weights\)"),
         (
             {"source": {"path": "/videos/other/a.mp4"}},
@@ -284,7 +284,7 @@ def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) ->
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
     run(video, tmp_path / "out")
     (refused,) = run(video, tmp_path / "out", fps=5)
-    assert refused.status == "failed" and "extraction_fps was not set and is 5)" in refused.reason
+    assert refused.status == "failed" and "fps was not set and is 5)" in refused.reason
     (replaced,) = run(video, tmp_path / "out", fps=5, overwrite=True)
     assert replaced.status == "done"
     assert len(np.load(tmp_path / "out" / FOLDER / "grey_timm.npy")) == 1

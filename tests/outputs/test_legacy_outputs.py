@@ -63,7 +63,7 @@ def test_other_settings_are_refused(folder: Path, tmp_path: Path) -> None:
     root = folder / "saved"
     found, _ = extract(paths, feature, output_path=root, extraction_fps=5, **settings, **SETTINGS)
     assert found.status == "failed" and found.error == OutputError.__name__
-    assert "extraction_fps was not set and is 5)" in found.reason
+    assert "fps was not set and is 5)" in found.reason
 
 
 def test_legacy_runs_are_counted_and_failures_are_retried(folder: Path, tmp_path: Path) -> None:

@@ -150,7 +150,7 @@ def test_conflicting_output_is_refused_or_replaced(videos: list[Path], out: str)
     run(videos[0], out, format="save_pickle")
     (refused,) = run(videos[0], out, fps=5)
     assert refused.status == "failed"
-    assert "extraction_fps was not set and is 5)" in refused.reason
+    assert "fps was not set and is 5)" in refused.reason
     (replaced,) = run(videos[0], out, fps=5, overwrite=True)
     assert replaced.status == "done"
     assert not [name for name in objects(out) if name.endswith(".pkl")], "arrays of the earlier run must be removed"
@@ -163,7 +163,7 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
         assert isinstance(path, Path)
         put(f"{out}/{path.relative_to(tmp_path / 'out').as_posix()}", path.read_bytes())
     (refused,) = run(videos[0], out, fps=5)
-    assert "extraction_fps was not set and is 5)" in refused.reason
+    assert "fps was not set and is 5)" in refused.reason
     assert statuses(run(videos[0], out)) == ["skipped"]
     put(f"{out}/colour/a_colour.npy", b"half")
     assert statuses(run(videos[0], out)) == ["done"]

@@ -39,7 +39,7 @@ def test_all_public_names_exist() -> None:
 
 
 def test_features_are_a_list_or_joined_by_commas() -> None:
-    with pytest.raises(SettingsError, match="timm needs a model_name"):
+    with pytest.raises(SettingsError, match="timm needs a model,"):
         extract("a.mp4", "timm, resnet")
     with pytest.raises(SettingsError, match="unknown feature 'clpi': did you mean clip"):
         extract("a.mp4", ["timm", "clpi"])
@@ -94,11 +94,11 @@ def test_extract_is_lazy_and_in_order(tmp_path: Path) -> None:
 
 
 def test_extract_rejects_invalid_settings_eagerly() -> None:
-    with pytest.raises(SettingsError, match=r"unknown setting of clip 'modle_name': did you mean model_name"):
+    with pytest.raises(SettingsError, match=r"unknown setting of clip 'modle_name': did you mean model"):
         extract("a.mp4", "clip", modle_name="RN50")
     with pytest.raises(SettingsError, match="unknown feature 'clp': did you mean clip"):
         extract("a.mp4", "clp")
-    with pytest.raises(SettingsError, match=r'on_extraction="save_numpy" needs an output_path'):
+    with pytest.raises(SettingsError, match="format needs an output"):
         extract("a.mp4", "timm", format="save_numpy", **LITE0)
 
 
@@ -123,7 +123,7 @@ def test_arrays_have_names() -> None:
 
 
 def test_load_rejects_run_settings() -> None:
-    with pytest.raises(SettingsError, match=r"load does not take output_path: give source_fps to .*, and other"):
+    with pytest.raises(SettingsError, match=r"load does not take output; give the settings of a run"):
         load("timm", output="out", **LITE0)
 
 

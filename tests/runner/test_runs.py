@@ -143,7 +143,7 @@ def change_content(video: Path, weights: Path) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (change_settings, r"extraction_fps was not set and is 5\)"),
+        (change_settings, r"fps was not set and is 5\)"),
         (change_weights, r"other settings \(other weights\)"),
         (change_content, r"has changed since .* \(then \d+ bytes written .*, now \d+ bytes written "),
     ],

@@ -952,7 +952,7 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     write(v__a=1)
     run()
     Path("v/a.avi").rename("v/b.avi")
-    assert "extraction_fps was not set and is 5" in run(fps=5)[0].reason
+    assert "fps was not set and is 5" in run(fps=5)[0].reason
     assert summarize(run()) == [("done", "moved")]
 
 

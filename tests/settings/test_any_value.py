@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from support.media_files import gray_frames, tones, write_audio
 from video_features import MediaError, SettingsError, Video, VideoFeaturesError, WeightsError, extract
 from video_features.inputs.video_lists import read_list
+from video_features.messages import ALIASES
 from video_features.models import registry
 from video_features.runner.request import Request
 from video_features.settings import RunSettings
@@ -119,7 +120,8 @@ def test_every_number_has_bounds_that_its_default_meets() -> None:
             for beyond in (bounds.minimum / 2 - 1, math.nextafter(bounds.maximum, math.inf), bounds.maximum * 1e9):
                 number = int(beyond) + (beyond > 0) if numbers(owner)[name] is not float else beyond
                 with pytest.raises(
-                    SettingsError, match=rf"{name} must be (at (most|least) [0-9.]+|greater than 0), got"
+                    SettingsError,
+                    match=rf"{ALIASES.get(name, name)} must be (at (most|least) [0-9.]+|greater than 0), got",
                 ):
                     Request.from_settings(feature, {name: number})
 

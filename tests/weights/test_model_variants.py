@@ -92,7 +92,7 @@ def test_torchvision_video(monkeypatch: pytest.MonkeyPatch) -> None:
     error = load_error(
         monkeypatch, torchvision_modeling, state, partial(build_model, torchvision_video.TorchvisionVideo), "swin3d_t"
     )
-    assert "but of swin3d_s; " in error and error.endswith('give model_name="swin3d_s"')
+    assert "but of swin3d_s; " in error and error.endswith('give model="swin3d_s"')
 
 
 def test_raft_in_the_names_of_torchvision_and_of_the_authors(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,7 +109,7 @@ def test_raft_in_the_names_of_torchvision_and_of_the_authors(monkeypatch: pytest
 def test_openais_clip(monkeypatch: pytest.MonkeyPatch) -> None:
     state = published("clip", "clip_ViT-B_16")
     error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/32")
-    assert "but of ViT-B/16; " in error and error.endswith('give model_name="ViT-B/16"')
+    assert "but of ViT-B/16; " in error and error.endswith('give model="ViT-B/16"')
     del state["visual.proj"]
     error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/16")
     assert error.endswith("missing: visual.proj")
@@ -141,7 +141,7 @@ def test_timm(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         state = timm.create_model("resnet50").state_dict()
     error = load_error(monkeypatch, timm_modeling, state, partial(build_model, timm_family.Timm), "resnet18.a1_in1k")
-    assert "not the weights of resnet18.a1_in1k, but of resnet50" in error and 'give model_name="resnet50' in error
+    assert "not the weights of resnet18.a1_in1k, but of resnet50" in error and 'give model="resnet50' in error
 
 
 def test_checkpoint_that_fits_no_variant(monkeypatch: pytest.MonkeyPatch) -> None:

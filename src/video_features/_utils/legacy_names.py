@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping
 from inspect import Parameter
 from typing import Any, TypeVar, cast
 
+from .hints import names_keywords_as_written
+
 Function = TypeVar("Function", bound=Callable[..., Any])
 Class = TypeVar("Class", bound=type)
 
@@ -33,16 +35,19 @@ def legacy_keywords(
     released = {*renamed, *defaults}
 
     def decorate(function: Function) -> Function:
-        @functools.wraps(function)
-        def call(*arguments: Any, **keywords: Any) -> Any:
-            if released.isdisjoint(keywords):
-                return function(*arguments, **keywords)
+        def call_renamed(*arguments: Any, **keywords: Any) -> Any:
             if adapter is not None:
                 return _import_adapter(adapter)(function, *arguments, **keywords)
             for old, new in renamed.items():
                 if old in keywords and new in keywords:
                     raise TypeError(f"{function.__name__}() got both {new} and {old}, its former name")
             return function(*arguments, **rename_keywords(keywords, renamed))
+
+        @functools.wraps(function)
+        def call(*arguments: Any, **keywords: Any) -> Any:
+            if released.isdisjoint(keywords):
+                return function(*arguments, **keywords)
+            return names_keywords_as_written(call_renamed, renamed)(*arguments, **keywords)
 
         vars(call)["__signature__"] = extend_signature(inspect.signature(function), renamed, defaults)
         return cast(Function, call)

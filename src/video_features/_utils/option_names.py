@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-# {setting: alias}
-ALIASES = {
-    "output_path": "output",
-    "model_name": "model",
-    "extraction_fps": "fps",
-    "on_extraction": "format",
-    "file_with_video_paths": "from_list",
-    "colours": "colors",
-}
+from collections.abc import Iterable, Mapping
+
+from ..messages import ALIASES
+
+# `model` also sets RAFT's own setting for its model.
+ALL_ALIASES = {**ALIASES, "finetuned_on": ALIASES["model_name"]}
 
 
 def to_option(name: str) -> str:
@@ -21,3 +18,24 @@ def to_option(name: str) -> str:
 def preferred_option(setting: str) -> str:
     """Return the option that messages suggest for a setting, such as `--fps` for `extraction_fps`."""
     return to_option(ALIASES.get(setting, setting))
+
+
+def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return {setting: the name under which the user gave it}, for the settings that have several names.
+
+    Args:
+        written: The user's keywords, config keys or options, such as `fps`, `clip.model_name` or `--save-to`.
+        former_names: {former name: current name}, for those of one function or command.
+    """
+    names = {word.rpartition(".")[2].lstrip("-").replace("-", "_") for word in written}
+    spellings = {}
+    for setting, alias in ALL_ALIASES.items():
+        if setting in names:
+            spellings[setting] = setting
+        elif alias in names:
+            spellings[setting] = alias
+    for former, current in (former_names or {}).items():
+        if former in names:
+            spellings[current] = former
+            spellings |= {setting: former for setting, alias in ALIASES.items() if alias == current}
+    return spellings

@@ -96,6 +96,7 @@ class ParsedConfig:
     Attributes:
         list_files: Files that list further videos.
         settings: Raw values, keyed by `name` or `feature.name`.
+        written_keys: The keys as the user spelled them, for error messages.
         warnings: About keys of the reference tool that do not apply to these features.
     """
 
@@ -105,6 +106,7 @@ class ParsedConfig:
     settings: dict[str, Any] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     is_reference_syntax: bool = False
+    written_keys: tuple[str, ...] = field(default=(), compare=False)
 
     def with_overrides(
         self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
@@ -169,8 +171,9 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
         if any(key.startswith(f"{feature}.") for key in parsed.settings):
             known[feature] = known[name]
     other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
+    see = format_config_command(selections)
     for name in parsed.settings:
-        check_setting_name(name, known, where, also=other_keys, see=format_config_command(selections))
+        check_setting_name(name, known, where, also=other_keys, see=see, written_keys=parsed.written_keys)
     return parsed
 
 
@@ -244,7 +247,7 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
                 warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
         else:
             settings[name] = value
-    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference)
+    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
 
 
 def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -16,7 +16,7 @@ import click
 
 from .._utils.hints import EXTRACT, CommandOptions, render, running_command, shell_quote
 from .._utils.logs import PACKAGE, get_record_message, is_verbose, log_traceback, route_hub_logs
-from .._utils.option_names import ALIASES
+from .._utils.option_names import find_spellings
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import (
     MissingInputError,
@@ -28,12 +28,13 @@ from ..errors import (
     iter_causes,
     redact_urls,
 )
-from ..messages import to_message
+from ..messages import ALIASES, Message, either, to_message
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
+from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
 
 log = logging.getLogger(__name__)
 
@@ -41,11 +42,12 @@ VERBOSE_FLAGS = ("-v", "--verbose")
 TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
-# Options of similar tools, for which the closest spelling would be the wrong advice.
-FOREIGN_OPTIONS = {
-    ("cpu", "cuda", "gpu", "gpus"): "use --device cuda or --device cpu",
-    ("j", "jobs", "num_workers"): "use --devices to run several processes, as in --devices cpu,cpu",
-    ("i", "input", "video", "videos", "video_paths"): "write the paths after the feature, without an option",
+# In addition to `USUAL_NAMES`, which hold for Python too.
+COMMAND_ADVICE: Advice = {
+    "i input video videos video_paths": either("write the paths after the feature, without an option"),
+    f"{TIME_RANGE_NAMES} t to": either(
+        "for time ranges, use --from-list with a CSV file that has the columns path, start_seconds and end_seconds"
+    ),
 }
 
 
@@ -132,12 +134,12 @@ class RootGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if name in self.commands and not ctx.resilient_parsing:
-            ctx.with_resource(running_command(get_command_options(self.commands[name])))
+            ctx.with_resource(running_command(get_command_options(self.commands[name], args)))
         if name in self.commands or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
         # Only a model or a path has a digit, a dot or a slash. `extract` tells them apart.
         if set(registry.split(name)) <= set(lookup.list_names()) or re.search(r"[\d./]", name):
-            ctx.with_resource(running_command(EXTRACT))
+            ctx.with_resource(running_command(get_command_options(self.commands["extract"], args)))
             return "extract", self.commands["extract"], args
         check_not_a_path(name)
         known = [*self.list_commands(ctx), *lookup.list_names()]
@@ -160,16 +162,25 @@ class RootGroup(click.Group):
             return super().invoke(ctx)
 
 
-def get_command_options(command: click.Command) -> CommandOptions:
-    """Return what a command's hints may name."""
-    if command.name == "extract":
-        return EXTRACT
+def get_command_options(command: click.Command, args: Sequence[str] = ()) -> CommandOptions:
+    """Return what a command's messages may name, and how its arguments spell that."""
+    written = [word.partition("=")[0] for word in args if word.startswith("--")]
+    if command.name == "extract":  # its options are generated from the settings
+        return CommandOptions(None, find_spellings(written))
     commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
     options = {"--help"}
+    former_names = {}
     for subcommand in commands:
         for param in subcommand.params:
             options.update(param.opts, param.secondary_opts)
-    return CommandOptions(frozenset(options))
+            for alias in getattr(param, "aliases", ()):
+                options.add(alias)
+                former_names[_to_name(alias)] = _to_name(param.opts[-1])
+    return CommandOptions(frozenset(options), find_spellings(written, former_names))
+
+
+def _to_name(option: str) -> str:
+    return option.lstrip("-").replace("-", "_")
 
 
 def check_not_a_path(word: str) -> None:
@@ -215,7 +226,8 @@ def _to_settings_error(error: click.UsageError) -> SettingsError:
         click.echo(message, err=True)
         sys.exit(error.exit_code)
     if context is not None and isinstance(error, click.NoSuchOption):
-        return SettingsError(_explain_unknown_option(error.option_name, context))
+        # The command's context has closed, so its options are no longer the default spelling.
+        return SettingsError(render(_explain_unknown_option(error.option_name, context), EXTRACT))
     message = " ".join(message.split()).replace(". Choose from:", ": choose from")
     message = f"{message[:1].lower()}{message[1:].rstrip('.')}"
     return SettingsError(f"{message}; see `{_format_help_command(context)}`" if context else message)
@@ -225,13 +237,13 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
     """Return the message for an unknown option: what to use instead, which features have it, or similar options."""
     feature = context.command.name  # a subcommand of `extract` is named after its features
     see = _format_help_command(context)
-    word = option.lstrip("-").replace("-", "_")
+    word = _to_name(option)
     setting = next((name for name, alias in ALIASES.items() if alias == word), word)
     is_extract = context.parent is not None and context.parent.command.name == "extract"
     if is_extract:
-        for foreign_words, advice in FOREIGN_OPTIONS.items():
-            if word in foreign_words:
-                return f"unknown option {option!r}: {advice}"
+        advice = find_advice(word, [str(param.name) for param in context.command.params], COMMAND_ADVICE)
+        if advice is not None:
+            return Message("unknown option {!r}: {}", option, advice)
     if is_extract and feature in registry.names():
         if setting == "model_name":
             return (

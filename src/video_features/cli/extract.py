@@ -16,10 +16,10 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from .._utils.hints import EXTRACT, render
-from .._utils.option_names import ALIASES, preferred_option, to_option
+from .._utils.hints import EXTRACT, ConfigKeys, render
+from .._utils.option_names import find_spellings, preferred_option, to_option
 from ..errors import SettingsError
-from ..messages import to_message
+from ..messages import ALIASES, to_message
 from ..models import lookup, registry
 from ..models.custom.arguments import open_features
 from ..runner.request import Request
@@ -43,10 +43,28 @@ CONTEXT_SETTINGS = {
     "max_content_width": 110,
 }
 SHORT_OPTIONS = {"output_path": ["-o"], "recursive": ["-r"]}
+# For the help of `extract` itself. The real options need a feature, and are built only once it is known.
+USUAL_OPTIONS = {
+    "--model NAME": "The model, if the feature has several. `video-features models FEATURE` lists them.",
+    "--fps FPS": "Frames sampled per second.  [default: for most features, every frame]",
+    "-o, --output DIR": "Output folder or URL.  [default: output]",
+    "--format FORMAT": "numpy, pt or pickle for files per video, or a dataset such as parquet.  [default: numpy]",
+    "--device NAME": "cpu, cuda:N or mps.  [default: all GPUs, or else the CPU]",
+    "-r, --recursive": "Take all videos in a folder and in its subfolders.",
+    "--from-list FILE": "Read the inputs from a text file, or from a table with paths and time ranges.",
+    "--overwrite": "Replace outputs that were computed with different settings.",
+    "--dry-run": "Print each video's duration and feature shapes, without extracting anything.",
+}
 
 
 class FeatureGroup(click.Group):
     """A group whose subcommands are comma-separated lists of features. They are built on demand."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        own = filter(None, (option.get_help_record(ctx) for option in self.get_params(ctx)))
+        with formatter.section("Common options"):
+            formatter.write_dl([*USUAL_OPTIONS.items(), *own])
+        self.format_commands(ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Features"):
@@ -105,7 +123,8 @@ def extract() -> None:
     --config FILE reads settings from a YAML file, and also FEATURE and PATH if they are omitted. --recipe NAME applies
     a benchmark's extraction settings and file layout; see `video-features recipes`.
 
-    `video-features extract FEATURE --help` lists the settings of a feature.
+    Options follow FEATURE. `video-features extract FEATURE -h` lists the common options of a feature with its
+    defaults, and `video-features extract FEATURE --help` lists all of them.
     """
 
 
@@ -284,7 +303,7 @@ def _run_extract(
         parsed = ParsedConfig() if config is None else load_config_file(config, names)
         config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
-        with _keep_spelling_of(config_keys):
+        with _keep_spelling_of(config_keys, parsed.written_keys):
             request = parsed.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
@@ -319,14 +338,14 @@ def _strip_prefixes(names: Iterable[str]) -> set[str]:
 
 
 @contextmanager
-def _keep_spelling_of(config_keys: set[str]) -> Iterator[None]:
+def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Iterator[None]:
     """Make an error about settings from the config file name their keys, not options that were never given."""
     try:
         yield
     except SettingsError as error:
         named = to_message(error).setting_names
         if named and named <= config_keys:
-            raise SettingsError(str(error)) from error
+            raise SettingsError(render(error, ConfigKeys(find_spellings(written_keys)))) from error
         raise
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
+
+from .._utils.hints import render
+from ..messages import Message, Setting
 
 
 class _ListedSpellings(list[str]):
@@ -29,6 +32,14 @@ class AliasedOption(click.Option):
     def __init__(self, *args: Any, aliases: Sequence[str] = (), **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.aliases = tuple(aliases)
+
+    def handle_parse_result(self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]) -> Any:
+        try:
+            return super().handle_parse_result(ctx, opts, args)
+        except click.BadParameter as error:  # it would name the listed spelling, whichever was written
+            setting = Setting(self.opts[-1].lstrip("-").replace("-", "_"))
+            error.param_hint = repr(render(Message("{}", setting)))
+            raise
 
     def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
         # Help and completion read `opts` too, so it holds the aliases only while the parser is built.

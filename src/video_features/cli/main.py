@@ -13,6 +13,7 @@ import click
 from .. import __version__
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
+from ..messages import Message, Setting
 from ..settings.parsing import check_not_empty
 from ..settings.recipes import describe_recipe, find_recipe, list_recipes
 from ..storage.locations import parse_location
@@ -131,10 +132,10 @@ def view(
     if output is not None:
         from ..viewer.static_export import export_viewer
 
-        check_not_empty("--output", output)
+        check_not_empty(Setting("output"), output)
         target = parse_location(output)
         if not isinstance(target, Path):
-            raise SettingsError(f"--output {target}: expected a local folder; upload the page afterward")
+            raise SettingsError(Message("{output}: expected a local folder; upload the page afterward", output=target))
         page = export_viewer(folder, target, video, segments=segments)
         click.echo(f"{page}: open this file in a browser")
         return

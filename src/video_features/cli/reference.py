@@ -17,7 +17,8 @@ from typing import Any
 import click
 import yaml
 
-from .._utils.hints import shell_quote
+from .._utils.hints import ConfigKeys, running_command, shell_quote
+from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
 from ..models import registry
@@ -89,7 +90,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if not words or any(word in HELP_FLAGS for word in words):
         click.echo(USAGE + ", ".join(registry.names()))
         return EXIT_OK
-    with handle_errors():
+    keys = ConfigKeys(find_spellings(word.partition("=")[0] for word in words))
+    with running_command(keys), handle_errors():
         if any(word in VERBOSE_FLAGS for word in words):
             enable_verbose_logging()
         values = parse_dotlist([word for word in words if word not in VERBOSE_FLAGS])

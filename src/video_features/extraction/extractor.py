@@ -29,7 +29,7 @@ from ..media.timeline.segments import Segment, make_segment
 from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
 from ..media.video_spec import Video
-from ..messages import Hint, Message, Setting, to_message
+from ..messages import ALIASES, Hint, Message, Setting, to_message
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
@@ -41,7 +41,7 @@ from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
-from ..settings.parsing import get_model_name, parse_settings
+from ..settings.parsing import get_model_name, is_model_field, parse_settings
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import get_shared, is_set
 from ..storage.disk_cache import code_digest
@@ -69,6 +69,7 @@ from .streaming import find_setting_that_needs_length, iter_pieces
 log = logging.getLogger(__name__)
 
 USUAL_FPS = 25  # for a test input, if the settings keep each video's own rate
+MAX_SETTINGS_CHARACTERS = 100  # in `repr`
 
 
 class SegmentProvider(Protocol):
@@ -117,7 +118,8 @@ class Extractor:
     """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
 
     The model stays in memory between calls, and nothing is saved. Threads may share an extractor. It can be pickled
-    for worker processes, which load the model on first use.
+    for worker processes, which load the model on first use. To save the features of many videos, pass it to the
+    function `extract` in place of a feature name. `embed_text` takes it too.
 
     Examples:
         ```python
@@ -162,6 +164,24 @@ class Extractor:
         self.streams = apply_pixel_settings(self.feature, self.settings, self.streams)
         self.__check_settings()
 
+    def __repr__(self) -> str:
+        """Show the name, the model, the settings that differ from their defaults, and the device."""
+        items = [repr(self.name)]
+        model = get_model_name(self.settings)
+        if model and model != self.name:
+            items.append(f"model={model!r}")
+        chosen = _list_chosen_settings(self.requested_settings or self.settings)
+        if self.predicts:
+            chosen.append("show_pred=True")
+        while len(", ".join(chosen)) > MAX_SETTINGS_CHARACTERS:
+            chosen.remove(max(chosen, key=len))
+            if "…" not in chosen:
+                chosen.append("…")
+        items += chosen
+        if self.vf_device is not None:
+            items.append(f"device={str(self.vf_device)!r}")
+        return f"Extractor({', '.join(items)})"
+
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         loader = self._models.loader
         if loader is None:
@@ -189,6 +209,26 @@ class Extractor:
     def with_loader(self, loader: Loader) -> Extractor:
         """Return a copy that is pickled as `loader.restore`, and that `loader` loads on first use if necessary."""
         return copy_with(self, {"_models": replace(self._models, loader=loader)})
+
+    @property
+    def vf_loader(self) -> Loader | None:
+        """How the extractor is recreated, if it comes from `load`."""
+        return self._models.loader
+
+    @property
+    def vf_device(self) -> Device | None:
+        """The device of the models, or None until they are loaded."""
+        placement = self._models.placement
+        return None if placement is None else placement.device
+
+    def vf_borrow_models(self, loaded: Extractor) -> None:
+        """Make `load_on` reuse the models of an extractor that has the same settings and weights."""
+        placement = loaded._models.placement
+        assert placement is not None
+        for stream, loaded_stream in zip(self.all_streams(), loaded.all_streams(), strict=True):
+            loaded.get_runner(loaded_stream).lend(stream, placement)
+        if self.segmenter is not None and loaded.segmenter is not None:
+            self.segmenter.vf_borrow_models(loaded.segmenter)
 
     def ensure_loaded(self) -> None:
         """Load the models of an unpickled extractor, unless that has happened."""
@@ -526,6 +566,25 @@ class Extractor:
         return flatten_streams(self.streams)
 
 
+def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
+    """Return `fps=1` and so on, for the settings other than the model that differ from their defaults."""
+    chosen = []
+    for setting in fields(settings):
+        value = getattr(settings, setting.name)
+        if value == setting.default or value == {} or is_model_field(setting):
+            continue
+        if setting.name == "fast" and is_fast(settings):
+            value = True
+        elif isinstance(value, float) and value.is_integer():
+            value = int(value)
+        elif isinstance(value, PurePath):
+            value = value.name
+        elif isinstance(value, dict) and setting.name == "weights":
+            value = {part: PurePath(path).name for part, path in value.items()}
+        chosen.append(f"{ALIASES.get(setting.name, setting.name)}={value!r}")
+    return chosen
+
+
 def count_test_samples(extractor: Extractor) -> int | None:
     """Return the number of audio samples in a generated input item, or None for a model without audio."""
     if extractor.audio is not None:
@@ -654,7 +713,8 @@ def open_single_video(
 
 def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
     """Raise MediaError for a list, or for a folder that is not the frames of one video."""
-    hint = f"{caller} reads one video; for several, use video_features.extract(videos, feature)"
+    model = "feature" if caller == "open_video" else "extractor"
+    hint = f"{caller} reads one video; for several, use video_features.extract(videos, {model})"
     if isinstance(source, Iterator):
         found = [type(item).__name__ for item in islice(source, 1)]
         if not found:

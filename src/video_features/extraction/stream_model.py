@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import math
 import os
@@ -57,6 +58,7 @@ class StreamModel:
     load_options = LoadOptions()
     chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
     audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
+    _borrowed_placement: Placement | None = None
 
     def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
         self.stream = stream
@@ -73,6 +75,19 @@ class StreamModel:
         return resolve_weights(
             stream.weights, model=stream.model, setting=stream.weights_setting, command=self.fetch_command
         )
+
+    @cached_property
+    def text_encoder(self) -> Any:
+        """The loaded text encoder, for a stream that has one."""
+        assert self.stream.load_text_encoder is not None
+        return self.stream.load_text_encoder(self.local_weights.path)
+
+    def lend(self, stream: Stream, placement: Placement) -> None:
+        """Let an identical stream of another extractor use this model, which is loaded with `placement`."""
+        borrowed = copy.copy(self)
+        borrowed.stream = stream
+        borrowed._borrowed_placement = placement
+        stream.vf_model_slot.runner = borrowed
 
     def describe_model(self, cache_key: str) -> ModelSpec:
         """Describe the model without building it. `cache_key` and the weights identify it among converted models."""
@@ -99,6 +114,8 @@ class StreamModel:
 
     def load(self, placement: Placement, cache_key: str) -> None:
         """Load the model. See `describe_model` for `cache_key`."""
+        if placement == self._borrowed_placement:
+            return
         stream = self.stream
         spec = self.describe_model(cache_key)
         head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import cache, lru_cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
@@ -49,6 +49,22 @@ MAX_RESTORED_EXTRACTORS = 8  # that a worker keeps loaded between tasks
 
 # An added feature takes these settings from the feature that needs it.
 INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
+
+
+class LoadArguments(NamedTuple):
+    """What `load` was given, besides the feature's settings.
+
+    Attributes:
+        feature: The feature's name, or its `CustomFeature`.
+        fingerprint: Of the settings, checkpoints and segment table at that time. Legacy pickles lack it.
+        given_settings: The names of the settings that the caller or the recipe has chosen.
+    """
+
+    feature: str
+    show_pred: bool
+    fingerprint: str | None = None
+    recipe: str | None = None
+    given_settings: Sequence[str] = ()
 
 
 def build_extractors(
@@ -122,16 +138,33 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     return replace(settings, **changes)
 
 
-def load_extractor(extractor: Extractor, run: RunSettings | None = None, feature: str | None = None) -> Extractor:
+def load_extractor(
+    extractor: Extractor, run: RunSettings | None = None, feature: str | None = None, given: Iterable[str] = ()
+) -> Extractor:
     """Return a copy of the extractor with its models on the device of `run`, by default the best one available.
 
-    `feature` is needed for a `CustomFeature`, of which the extractor has only the name.
+    `feature` is needed for a `CustomFeature`, of which the extractor has only the name. For `given`, see
+    `LoadArguments.given_settings`.
     """
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
-    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run))
+    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run, given))
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
+
+
+def get_load_arguments(extractor: Extractor) -> LoadArguments:
+    """Return how an extractor was loaded, perhaps in another process. Raises SettingsError unless `load` did so."""
+    loader = extractor.vf_loader
+    if loader is None:
+        raise SettingsError(
+            f"this extractor of {extractor.name} was not returned by load, so its settings may not describe it",
+            hints=["call its own method extract for each video"],
+        )
+    extractor.ensure_loaded()
+    feature, pickled_settings = loader.restore.args
+    _name, _values, _device, *arguments = pickle.loads(pickled_settings)
+    return LoadArguments(feature, *arguments)
 
 
 def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
@@ -235,10 +268,10 @@ def _resolve_existing(path: Path) -> Path:
     return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
-def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
+def _pickle_settings(extractor: Extractor, run: RunSettings, given: Iterable[str]) -> bytes:
     """Pickle plain values: a family's settings class may be created at run time.
 
-    The fingerprint is not read back. It keeps a worker from reusing an extractor whose files have been replaced.
+    The fingerprint keeps a worker from reusing an extractor whose files have been replaced.
     """
     values = {}
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
@@ -246,7 +279,7 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint, run.recipe, sorted(given)))
 
 
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
@@ -255,7 +288,7 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
         warn_without_classes([extractor])
     if extractor.extras.preview:
         raise SettingsError(
-            "load writes no files, so it cannot write a preview: use extract with preview and an output_path"
+            Message("load writes no files, so it cannot write a preview: use extract with preview and {output_path}")
         )
     device = choose_device(run.device)
     if extractor.segmenter is not None:

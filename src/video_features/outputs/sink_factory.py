@@ -23,7 +23,7 @@ def create_sink(run: RunSettings, *, cache_listings: bool = False) -> Sink:
     if not run.writes_files:
         return NullSink()
     if run.output_path is None:
-        raise SettingsError(Message("{on_extraction} needs an {output_path}", on_extraction=run.on_extraction))
+        raise SettingsError(Message("{on_extraction} needs an {output_path}"))
     format = find_format(run.on_extraction or DEFAULT_FORMAT)
     if isinstance(run.output_path, Path):
         try:

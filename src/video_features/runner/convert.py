@@ -12,6 +12,7 @@ from tqdm import tqdm
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
+from ..messages import Setting
 from ..outputs.base import Sink, write_copy
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
@@ -72,8 +73,8 @@ def convert(
         SettingsError: The format is unknown, one folder contains the other, or there are no shots or words to export.
         OutputError: `folder` does not exist, or `output` is not writable.
     """
-    check_not_empty("folder", fspath(folder))
-    check_not_empty("output", fspath(output))
+    check_not_empty(Setting("folder"), fspath(folder))
+    check_not_empty(Setting("output"), fspath(output))
     source, target = parse_location(folder), parse_location(output)
     # Parquet, and a plug-in with the name of a segment format, hold features unless `per` asks for segments.
     is_export = per is not None or (format in SEGMENT_FORMATS and f"save_{format}" not in list_format_names())

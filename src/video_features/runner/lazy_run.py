@@ -5,12 +5,13 @@ from __future__ import annotations
 import time
 import warnings
 import weakref
-from collections.abc import Callable, Generator, Iterator
-from dataclasses import dataclass, replace
-from typing import Any, Literal
+from collections.abc import Callable, Generator, Iterator, Mapping
+from dataclasses import dataclass, fields, replace
+from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from .._utils.hints import make_plain
-from ..results import Features, Outcome
+from ..messages import ALIASES
+from ..results import NOT_APPLICABLE, Features, Outcome
 from ..storage.locations import Location
 from .run_counter import RunCounter
 
@@ -25,7 +26,8 @@ class RunSummary:
         failed: The number of outputs that failed.
         not_applicable: The number of outputs whose video lacks the frames or the audio for the feature.
         failures: The outcomes that failed, each with its `location` and `reason`.
-        features: Without `output`, the features that `run` has computed. Saved features are not kept in memory.
+        features: Without `output`, the features of each outcome that `run` has done. Saved features are not kept in
+            memory.
         text: The printed summary.
     """
 
@@ -55,12 +57,14 @@ class Run(Generator[Outcome, None, None]):
         *,
         num_features: int = 1,
         progress: bool = False,
+        spellings: Mapping[str, str] = ALIASES,
     ) -> None:
         self._name = name
         self._start = start  # takes whether to show progress
         self._root = root
         self._num_features = num_features
         self._progress = progress
+        self._spellings = spellings  # of the caller's keywords, for the reasons of outcomes
         self._state: Literal["not started", "started", "stopped", "finished"] = "not started"
         self._outcomes: Iterator[Outcome] = iter(())
         self._counter = self._create_counter()
@@ -72,6 +76,21 @@ class Run(Generator[Outcome, None, None]):
         if self._state == "not started":
             return f"<{self._name}(…) is lazy, and nothing has run yet: call .run(), or iterate over its outcomes>"
         return f"<{self._name}(…), {self._state}: {self._counter.counts()}>"
+
+    def _explain_missing_attribute(self, name: str) -> NoReturn:
+        message = f"'Run' object has no attribute {name!r}"
+        if name in _list_public_attributes(RunSummary):
+            message += f": {self._name}(…) is lazy; use {self._name}(…).run().{name}"
+        elif name in _list_public_attributes(Features):
+            message += f": {self._name}(…) is lazy; iterate over its outcomes, and use outcome.features.{name}"
+            if self._name == "extract":
+                message += f", or for one video, load(feature).extract(video).{name}"
+        elif name in _list_public_attributes(Outcome):
+            message += f": {self._name}(…) is lazy; iterate over its outcomes, and use outcome.{name}"
+        raise AttributeError(message)
+
+    if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+        __getattr__ = _explain_missing_attribute
 
     def run(self, *, progress: bool = True) -> RunSummary:
         """Do the work that is left, and summarize the whole run. A video that fails raises no exception.
@@ -88,7 +107,7 @@ class Run(Generator[Outcome, None, None]):
             self._progress = progress
             unsaved = []
             for outcome in self:
-                if self._root is None and outcome.features is not None:
+                if self._root is None and outcome.features is not None and outcome.status != NOT_APPLICABLE:
                     unsaved.append(outcome.features)
             self._summary = self._summarize(unsaved)
         return self._summary
@@ -109,7 +128,7 @@ class Run(Generator[Outcome, None, None]):
             self._end("stopped")
             raise
         self._counter.add(outcome)
-        make_plain(outcome, "reason", "warnings")
+        make_plain(outcome, "reason", "warnings", spellings=self._spellings)
         if outcome.status == "failed":
             self._failures.append(outcome)
         if outcome.warnings and outcome.features is not None:  # saved features are read back without them
@@ -148,6 +167,10 @@ class Run(Generator[Outcome, None, None]):
             features=unsaved,
             text="\n".join(lines),
         )
+
+
+def _list_public_attributes(cls: type[Any]) -> set[str]:
+    return {name for name in (*dir(cls), *(field.name for field in fields(cls))) if not name.startswith("_")}
 
 
 def _warn_unstarted(name: str) -> None:

@@ -7,11 +7,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
+from .._utils.hints import ConfigKeys, render
+from .._utils.option_names import find_spellings
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
 from ..models.custom.base import CustomFeature
-from ..models.lookup import Selection, format_config_command, resolve_settings, select_all
-from ..models.registry import family, names
+from ..models.lookup import Selection, format_config_command, resolve_settings, select
+from ..models.registry import family, names, split
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, VideoModelSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
@@ -20,11 +22,13 @@ from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.shared import is_recent, is_shared
+from ..settings.usual_names import unknown_setting_message
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
     from ..extraction import Extractor
     from ..inputs.videos import VideoInputs
+    from .loaded_extractors import LoadedExtractor
 
 log = logging.getLogger(__name__)
 
@@ -45,6 +49,7 @@ class Request:
         feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}, and each
             `CustomFeature`.
         given_settings: The names that the user, a config or the recipe has set, such as `clip.batch_size`.
+        loaded: The extractors that the caller has passed in place of a name, by name.
     """
 
     features: dict[str, FeatureSettings]
@@ -54,10 +59,15 @@ class Request:
     list_file: str | None = None
     feature_by_name: dict[str, str] = field(default_factory=dict)
     given_settings: frozenset[str] = field(default=frozenset(), compare=False)
+    loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
 
     @classmethod
     def from_settings(
-        cls, features: str | Sequence[str] | None, settings: Mapping[str, Any], videos: VideoInputs = ()
+        cls,
+        features: str | Sequence[str] | None,
+        settings: Mapping[str, Any],
+        videos: VideoInputs = (),
+        loaded: Mapping[str, LoadedExtractor] | None = None,
     ) -> Request:
         """Parse untyped settings, and distribute them to the run and the features.
 
@@ -65,6 +75,7 @@ class Request:
             features: One or more features, or models that stand for them. By default, those of the recipe.
             settings: `setting: value` for the run or for all features; `name.setting: value` or
                 `name: {setting: value}` for one. Values may be strings, as on a command line.
+            loaded: The extractors that some of `features` stand for. They keep their own settings.
 
         Raises:
             SettingsError: A name is unknown, a value is invalid, or no feature is given.
@@ -75,12 +86,20 @@ class Request:
             if recipe is None:
                 raise SettingsError(f"no features: give their names, such as {names()[0]!r}, or a recipe")
             features = recipe.features
-        selections = select_all(features)
+        loaded = loaded or {}
+        selections = {
+            str(name): Selection(loaded[name].arguments.feature) if name in loaded else select(name)
+            for name in split(features)
+        }
         if recipe is not None:
-            settings = _apply_recipe(recipe, selections, settings)
+            # Loading has applied it already, and the keywords of `load` may have overridden it.
+            is_applied = all(
+                name in loaded and loaded[name].arguments.recipe == str(settings["recipe"]) for name in selections
+            )
+            settings = _apply_recipe(recipe, selections, settings, only_to_run=is_applied)
         settings = resolve_settings(selections, settings)
         _check_model_is_used(selections, settings)
-        run, by_name = _split_settings(selections, settings)
+        run, by_name = _split_settings(selections, settings, loaded)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
         feature_by_name = {
@@ -88,7 +107,18 @@ class Request:
             for name, (feature, _) in selections.items()
             if name != feature or isinstance(feature, CustomFeature)
         }
-        request = cls(by_name, run, videos, recipe, feature_by_name=feature_by_name, given_settings=frozenset(settings))
+        given = set(settings)
+        for name, extractor in loaded.items():
+            given.update(f"{name}.{setting}" for setting in extractor.arguments.given_settings)
+        request = cls(
+            by_name,
+            run,
+            videos,
+            recipe,
+            feature_by_name=feature_by_name,
+            given_settings=frozenset(given),
+            loaded=loaded,
+        )
         request._check_distinct_models()
         return request
 
@@ -117,7 +147,7 @@ class Request:
         from ..models.loading import build_extractors  # keeps --help fast
 
         run = self.run
-        return build_extractors(
+        extractors = build_extractors(
             self.features,
             predict=run.show_pred,
             source_fps=run.source_fps,
@@ -125,6 +155,10 @@ class Request:
             device=run.device_names[0],
             is_dry_run=is_dry_run,
         )
+        for extractor in extractors:
+            if extractor.name in self.loaded:
+                self.loaded[extractor.name].lend_models(extractor)
+        return extractors
 
     def _check_distinct_models(self) -> None:
         first_names: dict[tuple[str, str | None], str] = {}
@@ -150,13 +184,17 @@ class Request:
             check_any_exists(self.videos, self.list_file)
 
 
-def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> dict[str, Any]:
+def _apply_recipe(
+    recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any], *, only_to_run: bool
+) -> dict[str, Any]:
     """Return the recipe's settings, overridden by the given ones."""
     features = {}  # by the name that the recipe uses
     for name, selection in selections.items():
         key = name if name in recipe.features else selection.feature
         features[key] = selection.feature
     recipe_settings = recipe.settings_for(list(features))
+    if only_to_run:
+        recipe_settings = {name: value for name, value in recipe_settings.items() if name in RUN_SETTING_NAMES}
     known = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
         check_setting_name(key, known, f"recipe {settings['recipe']}", see=format_config_command(selections))
@@ -217,7 +255,13 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
 
 
 def check_setting_name(
-    name: str, known: Mapping[str, Sequence[str]], where: str, also: Iterable[str] = (), *, see: str = ""
+    name: str,
+    known: Mapping[str, Sequence[str]],
+    where: str,
+    also: Iterable[str] = (),
+    *,
+    see: str = "",
+    written_keys: Iterable[str] = (),
 ) -> None:
     """Raise SettingsError unless `name` is a run setting, a feature setting, or `feature.setting`.
 
@@ -226,6 +270,7 @@ def check_setting_name(
         where: The name of the file, for the error message.
         also: Further valid names.
         see: A command that lists the settings.
+        written_keys: The file's keys as the user spelled them.
     """
     owner, setting = split_setting_name(name, known)
     allowed = known.get(owner, ())
@@ -233,12 +278,14 @@ def check_setting_name(
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
     if known and setting not in allowed:
-        message = unknown_name_message(f"setting of {owner}", setting, dict.fromkeys(allowed), see=see)
-        raise SettingsError(f"{where}: {message}")
+        message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
+        # Not every alias is a key, so a suggestion keeps its own name.
+        spellings = {name: written for name, written in find_spellings(written_keys).items() if name == setting}
+        raise SettingsError(f"{where}: {render(message, ConfigKeys(spellings))}")
 
 
 def _split_settings(
-    selections: Mapping[str, Selection], settings: Mapping[str, Any]
+    selections: Mapping[str, Selection], settings: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
     """Return the run's settings and each extractor's."""
     classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
@@ -270,6 +317,11 @@ def _split_settings(
             values[feature].setdefault(name, shared[name])
     by_name = {}
     for name, cls in classes.items():
+        if name in loaded:
+            unloaded = [other for other in classes if other not in loaded]
+            loaded[name].check_settings(name, values[name], run_names=RUN_SETTING_NAMES, unloaded=unloaded)
+            by_name[name] = loaded[name].settings
+            continue
         see = format_config_command({name: selections[name]})
         parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES, see=see)
         by_name[name] = keep_given_settings(parsed, values[name])

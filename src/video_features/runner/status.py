@@ -28,7 +28,7 @@ from ..errors import (
 )
 from ..inputs.archive_scan import is_whole_archive
 from ..inputs.videos import Task
-from ..messages import Message
+from ..messages import Message, Setting
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
@@ -125,7 +125,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
         OutputError: No run has written to the folder.
     """
     if not str(folder).strip():
-        raise SettingsError(f"folder: {EMPTY_PATH_MESSAGE}")
+        raise SettingsError(Message("{}: {}", Setting("folder"), EMPTY_PATH_MESSAGE))
     root = parse_location(folder)
     groups = list_run_groups(RunLog(root))
     index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from .._utils.hints import ConfigKeys, render
 from ..errors import SettingsError, one_line_message, redact_location
 from ..storage.atomic_write import short_hash
 from ..storage.locations import absolute_path
@@ -148,7 +149,8 @@ def _template_lines(
     """Yield a setting's help and choices as comments, then its `value`, or else its default, commented out."""
     yield ""
     prefix = f"{indent}# "
-    yield from textwrap.wrap(field.metadata["help"], LINE_WIDTH, initial_indent=prefix, subsequent_indent=prefix)
+    help = render(field.metadata["help"], ConfigKeys())
+    yield from textwrap.wrap(help, LINE_WIDTH, initial_indent=prefix, subsequent_indent=prefix)
     if choices := list_choices(cls, field.name):
         yield f"{prefix}Choices: {', '.join(choices)}"
     if value is not None:

@@ -18,7 +18,8 @@ from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
-from .validation import get_type_hints, literal_values, union_members, unknown_name_message
+from .usual_names import PYTHON_ADVICE, unknown_setting_message
+from .validation import get_type_hints, literal_values, union_members
 from .video_model_settings import UNSUPPORTED_SETTINGS, VideoModelSettings
 from .yaml_values import QuotedString, RawMapping
 
@@ -310,7 +311,7 @@ def parse_settings(
             if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:
                 cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)
                 raise SettingsError(cause, hints=["remove it"])
-            unknown = unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see)
+            unknown = unknown_setting_message(owner, name, [*names, *extra_names], PYTHON_ADVICE, see=see)
             raise SettingsError(explain_missing_setting(name, owner) or unknown)
         field, _, part = name.partition(".")
         if field not in main_parts:

@@ -19,9 +19,9 @@ import typing
 from collections.abc import Iterable, Sequence
 from typing import Any, Literal, Union, get_args, get_origin
 
-from .._utils.option_names import ALIASES, to_option
+from .._utils.option_names import to_option
 from ..errors import SettingsError, short_repr
-from ..messages import Message, Setting, to_message
+from ..messages import ALIASES, Message, Setting, to_message
 from .shared import is_shadowed
 
 MAX_LISTED_NAMES = 12

@@ -479,7 +479,7 @@ def test_an_interrupted_command_leaves_nothing_half_written(
 def test_invalid_settings_are_rejected(videos: list[Path], tmp_path: Path, s3: str) -> None:
     out = tmp_path / "out"
     refused: list[tuple[dict[str, Any], str]] = [
-        ({"engine": "ray"}, 'engine="ray" needs an output_path'),
+        ({"engine": "ray"}, 'engine="ray" needs an output '),
         ({"engine": "ray", "output": out, "devices": "cpu,cpu"}, "devices applies to this machine only"),
         ({"output": out, "workers": 2, "address": "auto"}, "address and workers can only be given with engine"),
         ({"engine": "rey"}, "unknown engine 'rey': did you mean ray"),

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
-from ...messages import Hint, Message, either, to_message
+from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, open_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
@@ -131,7 +131,7 @@ def search(
         OutputError: The folder has no readable outputs.
         WeightsError: The model cannot be loaded.
     """
-    check_not_empty("folder", fspath(folder))
+    check_not_empty(Setting("folder"), fspath(folder))
     if top is not None:
         check_number("top", top, minimum=1, is_integer=True)
     if min_score is not None:

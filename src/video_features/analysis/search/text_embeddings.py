@@ -142,4 +142,4 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
                 "with X-CLIP or VideoPrism LVT"
             ],
         )
-    return stream, stream.load_text_encoder(extractor.get_runner(stream).local_weights.path)
+    return stream, extractor.get_runner(stream).text_encoder

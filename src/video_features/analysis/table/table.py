@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple, get_args
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
-from ...messages import Hint, Message
+from ...messages import Hint, Message, Setting
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
 from ...outputs.segments import (
@@ -147,7 +147,7 @@ def open_table(
 def _check_arguments(
     folder: PathLike, per: str | None, segments: object, texts: Sequence[str], where: str | None
 ) -> None:
-    check_not_empty("folder", os.fspath(folder))
+    check_not_empty(Setting("folder"), os.fspath(folder))
     if per not in (None, *get_args(Per)):
         raise SettingsError(unknown_name_message("per", per, get_args(Per)))
     if segments == SHOTS:  # as for `extract`

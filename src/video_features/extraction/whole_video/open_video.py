@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Any, Literal
 
+from ..._utils.hints import names_keywords_as_written
 from ...media import ReadOptions, Source
 from ...media.identity import Frames
 from ...media.video_reader import VideoReader
@@ -15,6 +16,7 @@ from ...settings.parsing import parse_settings
 from ..extractor import open_single_video
 
 
+@names_keywords_as_written
 def open_video(
     source: Source | Frames | Video,
     *,

@@ -66,7 +66,7 @@ class VideoFunctions(Protocol):
     def compute(self, model: Any, inputs: Any) -> Any: ...
 
 
-@dataclass(kw_only=True)
+@dataclass(kw_only=True, repr=False)
 class VideoExtractor(Extractor):
     """An extractor without streams: its keys and shapes are known only once a video is computed.
 
@@ -83,14 +83,25 @@ class VideoExtractor(Extractor):
     model: Any = field(default=None, init=False, repr=False, compare=False)
     _device: Device = field(default=CPU, init=False, repr=False, compare=False)
     _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
+    _is_borrowed: bool = field(default=False, init=False, repr=False, compare=False)
 
     @property
     def has_texts(self) -> bool:
         return self.segmenter is not None and self.segmenter.has_texts
 
+    def vf_borrow_models(self, loaded: Extractor) -> None:
+        assert isinstance(loaded, VideoExtractor)
+        super().vf_borrow_models(loaded)
+        self.functions = loaded.functions  # `load_model` may have set its attributes
+        self.model = loaded.model
+        self._device = loaded._device
+        self._is_borrowed = True
+
     def load_on(self, device: Device) -> Extractor:
-        self._device = device
         self._max_bytes = get_memory_budget().limit
+        if self._is_borrowed and device == self._device:
+            return super().load_on(device)
+        self._device = device
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
         with _using_torch(device, computes=False):

@@ -12,8 +12,10 @@ from functools import cached_property, lru_cache
 from os import PathLike, fspath
 from pathlib import Path
 
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
+from ...messages import Setting
 from ...results import Features
 from ...results.selectors import suggest_selector
 from ...settings.parsing import check_not_empty
@@ -34,7 +36,8 @@ CHANGED_WARNING = "%s: changed since extraction; run `extract --overwrite` on it
 MAX_SINGLE_LOOKUPS = 100  # more names are matched against all videos at once
 
 
-def open_index(path: str | PathLike[str]) -> OutputIndex:
+@legacy_keywords({"path": "folder"})
+def open_index(folder: str | PathLike[str]) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
 
     Examples:
@@ -46,13 +49,13 @@ def open_index(path: str | PathLike[str]) -> OutputIndex:
         ```
 
     Args:
-        path: The `output` of one or more runs, or a folder inside it, in any format. A local path or a URL.
+        folder: The `output` of one or more runs, or a folder inside it, in any format. A local path or a URL.
 
     Raises:
         OutputError: The folder does not exist or cannot be read.
     """
-    check_not_empty("output_path", fspath(path))
-    root = parse_location(path)
+    check_not_empty(Setting("folder"), fspath(folder))
+    root = parse_location(folder)
     return OutputIndex(root, list_outputs(root))
 
 

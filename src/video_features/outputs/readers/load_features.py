@@ -12,8 +12,10 @@ from os import PathLike, fspath
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
+from ..._utils.legacy_names import legacy_keywords
 from ..._utils.model_catalog import WELL_KNOWN
 from ...errors import OutputError, SettingsError, short_repr
+from ...messages import Message, Setting
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
@@ -45,7 +47,7 @@ MAX_HINT_OUTPUTS = 1000  # searched for a similar name
 
 @overload
 def load_features(
-    path: str | PathLike[str],
+    folder: str | PathLike[str],
     *,
     video: str | PathLike[str] | None = ...,
     feature: str | None = ...,
@@ -53,14 +55,15 @@ def load_features(
 ) -> Features: ...
 @overload
 def load_features(
-    path: str | PathLike[str],
+    folder: str | PathLike[str],
     *,
     video: str | PathLike[str] | None = ...,
     feature: str | None = ...,
     to: Literal["torch"],
 ) -> Features[torch.Tensor]: ...
+@legacy_keywords({"path": "folder"})
 def load_features(
-    path: str | PathLike[str],
+    folder: str | PathLike[str],
     *,
     video: str | PathLike[str] | None = None,
     feature: str | None = None,
@@ -82,18 +85,18 @@ def load_features(
         ```
 
     Args:
-        path: Any file of the output (such as `video_clip.npy`, `video_timestamps_ms.npy` or `video_clip.json`), or a
-            folder that contains it. A local path or an object storage URL (`s3://…`).
-        video: The video, if `path` holds several: its path or URL (`videos/a.mp4`, or `videos/a.mp4 [1-3 s]` for a
+        folder: A folder that contains the output, or any of its files (such as `video_clip.npy`,
+            `video_timestamps_ms.npy` or `video_clip.json`). A local path or an object storage URL (`s3://…`).
+        video: The video, if `folder` has several: its path or URL (`videos/a.mp4`, or `videos/a.mp4 [1-3 s]` for a
             segment), the end of its path, or its output name (`a` or `folder/a`). See `OutputIndex.find`.
-        feature: The name that was given to `extract`, if `path` holds several features of the video: a feature
+        feature: The name that was given to `extract`, if `folder` has several features of the video: a feature
             ("clip"), a model ("facebook/dinov2-small") or a well-known name ("dinov2").
         to: "numpy", or "torch" for tensors that share the memory maps. Modifying them does not change the files.
 
     Raises:
         OutputError: The output is missing, unfinished or damaged, or several outputs match.
     """
-    location = _parse_arguments(path, to)
+    location = _parse_arguments(folder, to)
     video = None if video is None else _parse_video(video)
     outputs = _find_outputs(location, video, feature)
     path_text = display_location(location)
@@ -309,5 +312,5 @@ def _parse_arguments(path: str | PathLike[str], to: str) -> Location:
     if to not in ARRAY_LIBRARIES:
         raise SettingsError(unknown_name_message("to", to, ARRAY_LIBRARIES))
     if not fspath(path).strip():
-        raise SettingsError(f"path: {EMPTY_PATH_MESSAGE}")
+        raise SettingsError(Message("{}: {}", Setting("folder"), EMPTY_PATH_MESSAGE))
     return parse_location(path)

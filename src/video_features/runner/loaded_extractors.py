@@ -1,0 +1,149 @@
+"""Lets a run take extractors from `load` in place of feature names.
+
+The run builds its own extractor from the same settings, as it would for the name, so the two calls have the same
+outputs and resume each other. In this process, it then borrows the loaded models. Workers load their own.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ..errors import SettingsError
+from ..extraction import Extractor
+from ..messages import Hint, Message, Setting, either
+from ..models.loading import LoadArguments, get_load_arguments
+from ..runtimes.devices import choose_device
+from ..settings import FeatureSettings
+from ..settings.parsing import coerce, get_model_name, get_setting_names
+from ..settings.usual_names import PYTHON_ADVICE, unknown_setting_message
+from ..settings.validation import get_type_hints
+
+
+@dataclass(frozen=True)
+class LoadedExtractor:
+    """An extractor that was passed to `extract`, `plan` or `embed_text`, and how `load` has created it."""
+
+    extractor: Extractor
+    arguments: LoadArguments
+
+    @property
+    def settings(self) -> FeatureSettings:
+        return self.extractor.requested_settings or self.extractor.settings
+
+    def check_settings(
+        self, name: str, values: Mapping[str, Any], *, run_names: Collection[str], unloaded: Sequence[str]
+    ) -> None:
+        """Raise SettingsError unless the keywords that apply to this extractor only repeat its settings.
+
+        Args:
+            run_names: The settings of a run, to suggest for a misspelled keyword.
+            unloaded: The run's other features, for which a keyword may be meant.
+        """
+        cls: type = type(self.settings)
+        known = get_setting_names(cls)
+        for setting, value in values.items():
+            if setting not in known:
+                raise SettingsError(unknown_setting_message(name, setting, [*known, *run_names], PYTHON_ADVICE, see=""))
+            if setting.partition(".")[0] == "weights":  # the same path may be another file by now
+                raise _conflict_error(name, Setting(setting))
+            parsed = coerce(Setting(setting), value, get_type_hints(cls)[setting])
+            if parsed not in (getattr(self.settings, setting), getattr(self.extractor.settings, setting)):
+                others = [Hint("give {}", Setting(f"{other}.{setting}", parsed)) for other in unloaded[:1]]
+                raise _conflict_error(name, Setting(setting, parsed), *others)
+
+    def lend_models(self, built: Extractor) -> None:
+        """Give the run's extractor the loaded models. Raises SettingsError if it would compute something else."""
+        if self.arguments.fingerprint not in (None, built.provenance().get_fingerprint()):
+            if built.segmenter is None:
+                raise SettingsError(
+                    f"the checkpoint or the segment table of {built.name} has changed since it was loaded",
+                    hints=["load it again"],
+                )
+            raise SettingsError(
+                f"{built.name} was loaded with another checkpoint, or with other settings of {built.segmenter.feature} "
+                "than this run or its output folder has",
+                hints=[
+                    either("pass its name and settings in place of the extractor", Hint("use another {output_path}"))
+                ],
+            )
+        built.vf_borrow_models(self.extractor)
+
+
+def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, LoadedExtractor]]:
+    """Return the models with a name in place of each extractor, and the extractors by these names.
+
+    Extractors of one feature are named after their models, as in `extract(videos, ["ViT-B/32", "RN50"])`.
+    """
+    items = list(models)
+    counts = Counter(item.name if isinstance(item, Extractor) else item for item in items if _has_name(item))
+    named: list[object] = []
+    loaded: dict[str, LoadedExtractor] = {}
+    for item in items:
+        if not isinstance(item, Extractor):
+            named.append(item)
+            continue
+        arguments = get_load_arguments(item)
+        name = item.name
+        if counts[name] > 1:
+            name = get_model_name(item.settings) or name
+        if name in loaded or any(isinstance(other, str) and other == name for other in items):
+            raise SettingsError(
+                f"{name} is given twice",
+                hints=[Hint("for other settings, extract it in another run with another {output_path}")],
+            )
+        loaded[name] = LoadedExtractor(item, arguments)
+        named.append(name)
+    return named, loaded
+
+
+def _has_name(model: object) -> bool:
+    return isinstance(model, Extractor | str)
+
+
+def add_run_settings(
+    keywords: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor], *, has_other_features: bool
+) -> dict[str, Any]:
+    """Add the extractors' `device`, `show_pred` and `recipe`, which belong to a whole run, to its keywords.
+
+    Raises:
+        SettingsError: The keywords or the extractors disagree.
+    """
+    settings = dict(keywords)
+    by_setting: dict[str, dict[str, Any]] = {
+        "show_pred": {name: one.arguments.show_pred for name, one in loaded.items()}
+    }
+    if settings.get("show_pred") is not None:
+        settings["show_pred"] = coerce(Setting("show_pred"), settings["show_pred"], bool)
+    if settings.get("devices") is None and settings.get("engine") != "ray":  # these choose the workers' devices
+        by_setting["device"] = {name: str(one.extractor.vf_device) for name, one in loaded.items()}
+        if settings.get("device") is not None:
+            settings["device"] = str(choose_device(coerce(Setting("device"), settings["device"], str)))
+    for setting, values in by_setting.items():
+        (first, value), *others = values.items()
+        for other, other_value in others:
+            if other_value != value:
+                cause = Message(
+                    "{} was loaded with {}, and {} with {}, but a run has only one value",
+                    first,
+                    Setting(setting, value),
+                    other,
+                    Setting(setting, other_value),
+                )
+                raise SettingsError(cause, hints=["extract them in separate runs"])
+        if settings.get(setting) not in (None, value):
+            raise _conflict_error(first, Setting(setting, settings[setting]))
+        settings[setting] = value
+    recipes = {one.arguments.recipe for one in loaded.values()}
+    if len(recipes) == 1 and not has_other_features:
+        settings.setdefault("recipe", recipes.pop())
+    return settings
+
+
+def _conflict_error(name: str, setting: Setting, *alternatives: Hint) -> SettingsError:
+    return SettingsError(
+        Message("{} cannot be applied to {}, which is already loaded and keeps its settings", setting, name),
+        hints=[either("give it to load", "remove it", *alternatives)],
+    )

@@ -1,0 +1,68 @@
+"""Explains a name that is no setting: a typo, or the name that other tools have for one of ours."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from ..errors import short_repr
+from ..messages import ALIASES, Hint, Message, Setting, either, join_messages
+from .validation import find_close_names, unknown_name_message
+
+Advice = Mapping[str, tuple[Hint, ...]]  # {names, separated by spaces: alternatives}
+
+TIME_RANGE_NAMES = "start end start_time end_time start_seconds end_seconds duration ss"
+# For these, the closest spelling would be the wrong advice, or there is none.
+USUAL_NAMES: Advice = {
+    "frame_rate framerate rate sample_fps target_fps": either(
+        Hint("use {extraction_fps} for the frames sampled per second")
+    ),
+    "num_frames n_frames nframes frames max_frames total_frames": either(
+        Hint("use {extraction_total} for the frames per video"), Hint("use {stack_size} for the frames per clip")
+    ),
+    "clip_len clip_length": either(Hint("use {stack_size} for the frames per clip")),
+    "stride": either(
+        Hint("use {frame_step} for the step between frames"), Hint("use {step_size} for the step between clips")
+    ),
+    "out outdir out_dir output_dir output_folder save_dir save_path": either(Hint("use {output_path}")),
+    "checkpoint ckpt": either(Hint("use {weights} for a file"), Hint("use {model_name} for a pretrained model")),
+    "half amp fp16 bf16": either(Hint("use {precision}", precision="bf16"), Hint("{precision}", precision="fp16")),
+    "cpu cuda gpu gpus": either(Hint("use {device} or {}", Setting("device", "cpu"), device="cuda")),
+    "j jobs n_jobs num_workers": either(
+        Hint("use {} to run several processes, as in {devices}", Setting("devices"), devices="cpu,cpu")
+    ),
+    "resume skip_existing": either("remove it, as finished videos are always skipped"),
+}
+# Python has a function or a class for these.
+PYTHON_ADVICE: Advice = {
+    TIME_RANGE_NAMES: either(
+        "a time range belongs to the video: pass Video(path, start_seconds=1, end_seconds=3) in place of its path"
+    ),
+    "from_list file_with_video_paths": either("pass read_list(file) in place of the videos"),
+    "dry_run": either("call video_features.plan with the same arguments"),
+}
+
+
+def find_advice(name: str, settings: Collection[str], further: Advice) -> Message | None:
+    """Return what to write in place of `name`, if it is a usual name and the advice needs only these settings."""
+    for names, hints in {**USUAL_NAMES, **further}.items():
+        usable = [hint for hint in hints if Message("{}", hint).setting_names <= set(settings)]
+        if name in names.split() and usable:
+            return join_messages(", or ", usable)
+    return None
+
+
+def unknown_setting_message(owner: str, name: str, known: Collection[str], further: Advice, *, see: str) -> str:
+    """Return the error message for a keyword or a config key that `owner` lacks. See `unknown_name_message`."""
+    if name in ALIASES:  # it may have been written as its alias
+        cause = Message("unknown setting of {} '{}'", owner, Setting(name))
+    else:
+        cause = Message("unknown setting of {} {}", owner, short_repr(name))
+    advice = find_advice(name, known, further)
+    if advice is not None:
+        return Message("{}: {}", cause, advice)
+    if name in ALIASES:  # no typo
+        return Message("{}", cause, hints=[either("remove it", *([f"see `{see}`"] if see else []))])
+    close = find_close_names(name, list(known))
+    if close:
+        return Message("{}: did you mean {}?", cause, join_messages(" or ", map(Setting, close)))
+    return unknown_name_message(f"setting of {owner}", name, known, see=see)

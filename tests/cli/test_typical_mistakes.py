@@ -1,0 +1,154 @@
+"""A newcomer's mistakes get the right hint, and an error calls a setting as the user did."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+import video_features
+from support.media_files import gray_frames, write_video
+from support.viewer_run import write_features
+from video_features import SettingsError, Video, extract, load
+from video_features.cli.extract import USUAL_OPTIONS
+from video_features.cli.main import cli
+
+
+@pytest.fixture(autouse=True)
+def workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_families: None) -> None:
+    monkeypatch.chdir(tmp_path)
+    video = write_video(tmp_path / "a.mp4", gray_frames(5))
+    write_features(tmp_path / "run", video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
+
+
+def run(line: str) -> str:
+    return CliRunner().invoke(cli, line.split()).output
+
+
+def test_the_options_in_the_help_of_extract_exist() -> None:
+    general, of_feature = run("extract --help"), run("extract resnet -h")
+    for option in USUAL_OPTIONS:
+        assert option in general and option in of_feature
+
+
+# (feature, both names of a setting, an invalid value)
+INVALID_VALUES = [
+    ("colour", ("fps", "extraction_fps"), "one"),
+    ("colour", ("colors", "colours"), "red"),
+    ("colour", ("format", "on_extraction"), "gif"),
+    ("colour", ("output", "output_path"), "a.mp4"),
+    pytest.param("resnet", ("model", "model_name"), "resnet1", marks=pytest.mark.slow),
+    ("raft", ("model", "finetuned_on"), "kiti"),
+    ("vggish", ("fps", "extraction_fps"), "1"),
+]
+
+
+def list_named(names: tuple[str, str], message: str) -> set[str]:
+    return set(names) & set(re.findall(r"\w+", message.replace("--", "").replace("-", "_")))
+
+
+@pytest.mark.parametrize(("feature", "names", "value"), INVALID_VALUES)
+def test_an_error_names_the_keyword_or_option_that_was_written(
+    feature: str, names: tuple[str, str], value: str
+) -> None:
+    for name in names:
+        keywords: dict[str, Any] = {name: value}
+        with pytest.raises(video_features.VideoFeaturesError) as error:
+            extract("a.mp4", feature, **keywords)
+        assert list_named(names, str(error.value)) == {name}
+        printed = run(f"extract {feature} a.mp4 --{name.replace('_', '-')} {value}")
+        assert list_named(names, printed.partition("Error:")[2]) == {name}
+
+
+@pytest.mark.parametrize("name", ["fps", "extraction_fps"])
+def test_sections_config_files_and_main_py_keep_the_spelling_too(name: str) -> None:
+    with pytest.raises(SettingsError, match=f"^{name} must be a number"):
+        extract("a.mp4", "colour", colour={name: "one"})
+    Path("run.yaml").write_text(f"feature: colour\n{name}: one\n")
+    assert f"Error: {name} must be a number" in run("extract --config run.yaml a.mp4")
+    Path("audio.yaml").write_text(f"feature: vggish\n{name}: 1\n")
+    assert f"unknown setting of vggish '{name}'" in run("extract --config audio.yaml a.mp4")
+    assert f"Error: {name} must be a number" in run(f"feature_type=colour video_paths=a.mp4 {name}=one")
+
+
+@pytest.mark.parametrize("name", ["fps", "extraction_fps"])
+def test_a_conflict_with_saved_outputs_keeps_the_spelling_too(name: str) -> None:
+    extract("a.mp4", "colour", output="out").run(progress=False)
+    keywords: dict[str, Any] = {name: 5}
+    (refused,) = extract("a.mp4", "colour", output="out", **keywords)
+    assert f"({name} was not set and is 5)" in refused.reason
+
+
+@pytest.mark.parametrize("name", ["format", "to"])
+def test_former_names_of_other_commands_are_kept_too(name: str) -> None:
+    keywords: dict[str, Any] = {name: "gif"}
+    with pytest.raises(SettingsError, match=f"unknown {name} 'gif'"):
+        list(video_features.convert("run", output="copy", **keywords))
+    assert f"invalid value for '--{name}'" in run(f"convert run --{name} gif -o copy")
+
+
+@pytest.mark.parametrize("function", ["load_features", "open_index"])
+@pytest.mark.parametrize("name", ["folder", "path"])
+def test_readers_take_a_folder(function: str, name: str) -> None:
+    read = getattr(video_features, function)
+    assert read(**{name: "run"})
+    with pytest.raises(SettingsError, match=f"^{name}.* empty"):
+        read(**{name: ""})
+
+
+@pytest.mark.parametrize(
+    ("feature", "name", "in_python", "in_command"),
+    [
+        ("colour", "frame_rate", "use fps ", "use --fps "),
+        ("colour", "num_frames", "use extraction_total ", "use --extraction-total "),
+        ("r21d", "num_frames", "use stack_size ", "use --stack-size "),
+        ("colour", "output_dir", "use output$", "use --output$"),
+        ("colour", "gpu", 'use device="cuda"', "use --device cuda"),
+        ("colour", "start", r"Video\(path, start_seconds", "--from-list"),
+        ("resnet", "moel", r"did you mean model\?", r"did you mean --model\?"),
+    ],
+)
+def test_usual_names_lead_to_ours(feature: str, name: str, in_python: str, in_command: str) -> None:
+    keywords: dict[str, Any] = {name: 1}
+    with pytest.raises(SettingsError, match=in_python):
+        extract("a.mp4", feature, **keywords)
+    assert re.search(in_command, run(f"extract {feature} a.mp4 --{name.replace('_', '-')} 1"))
+
+
+def test_no_setting_is_suggested_that_the_feature_lacks() -> None:
+    assert "--stack-size" not in run("extract colour a.mp4 --num-frames 8")
+    assert "--fps" not in run("extract vggish a.mp4 --frame-rate 1")
+
+
+def test_the_suggested_time_ranges_work() -> None:
+    assert len(load("colour").extract(Video("a.mp4", start_seconds=0, end_seconds=0.01))) == 1
+    Path("ranges.csv").write_text("path,start_seconds,end_seconds\na.mp4,0,0.01\n")
+    assert "done: a.mp4 [0-0.01 s]" in run("extract colour --from-list ranges.csv")
+
+
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [("0", "write cuda:0"), ("GPU:1", "write cuda:1"), ("tpu", "write cpu, mps"), ("0,1", "--devices cuda:0,cuda:1")],
+)
+def test_a_wrong_device_name_gets_the_spelling(name: str, hint: str) -> None:
+    assert hint in run(f"extract colour a.mp4 --device {name}")
+
+
+@pytest.mark.parametrize(
+    ("name", "hint"), [("embeddings", r"outcome\.features\.embeddings"), ("done", r"run\(\)\.done")]
+)
+def test_a_run_says_where_its_results_are(name: str, hint: str) -> None:
+    lazy = extract("a.mp4", "colour")
+    with pytest.raises(AttributeError, match=hint):
+        getattr(lazy, name)
+    lazy.close()
+
+
+def test_a_summary_has_no_features_for_what_is_not_applicable() -> None:
+    summary = extract("a.mp4", ["colour", "loudness"]).run(progress=False)  # the video has no audio
+    assert (summary.done, summary.not_applicable) == (1, 1)
+    assert [features.feature for features in summary.features] == ["colour"]
