@@ -96,6 +96,25 @@ def test_duplicates_play_side_by_side(open_page: Any, run: Path, tmp_path: Path)
             assert video.evaluate("video => video.played.start(0)") == pytest.approx(start, abs=0.1)
         assert left.bounding_box()["y"] == right.bounding_box()["y"]
         page.get_by_text("The video is no longer at").wait_for()
+        assert page.get_by_text("No additional pairs").all_inner_texts() == [
+            "Thresholds 0.97, 0.95, 0.9, 0.85, 0.8, 0.7, 0.6: No additional pairs."
+        ]
+        page.close()
+
+
+def test_thresholds_without_duplicates_share_a_line(open_page: Any, run: Path, tmp_path: Path) -> None:
+    axes = np.eye(16, dtype=np.float32)
+    write_features(tmp_path, run.parent / "videos" / "a.mp4", "net", axes[:8])
+    write_features(tmp_path, run.parent / "videos" / HOSTILE, "net", axes[:8] + axes[8:])  # cosine 0.707
+    with serving(tmp_path) as other:
+        page = open_page(f"{other}#/duplicates")
+        playwright.expect(page.get_by_role("heading", level=2)).to_have_text(
+            [
+                "Thresholds 0.99, 0.97, 0.95, 0.9, 0.85, 0.8: 0 duplicates among 2 videos",
+                "Threshold 0.7: 1 duplicate among 2 videos",
+            ]
+        )
+        playwright.expect(page.locator("video").first).to_be_in_viewport()
         page.close()
 
 
@@ -192,9 +211,7 @@ def test_text_search_links_to_the_matching_time(open_page: Any) -> None:
     first.locator("a").click()
     page.locator("video").wait_for()
     playwright.expect(page.get_by_role("heading", level=1)).to_have_text(HOSTILE)
-    assert page.locator("video").evaluate(
-        "video => new Promise(done => video.currentTime >= 1.5 ? done(true) : video.ontimeupdate = () => done(true))"
-    )
+    wait_for(page, lambda: 1.5 <= page.evaluate(POSITIONS)[0] < 2)
 
 
 def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
@@ -280,7 +297,7 @@ def test_near_duplicate_hits_are_marked_on_the_curve(open_page: Any, tmp_path: P
     with serving(tmp_path) as address:
         page = open_page(f"{address}#/search?feature=clip%20ViT-B_32&text=0")
         playwright.expect(page.locator(".spans summary").first).to_have_text("and 1 similar")
-        marked = page.evaluate("page.curves[0].spans.map(span => span.start).sort()")
+        marked = page.evaluate("page.curves[0].hits.map(hit => hit.start).sort()")
         assert marked[:1] == [0] and 2 in marked
         page.close()
 
@@ -350,9 +367,15 @@ def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> No
     page = open_page(size=size, scheme=scheme, bypass_csp=True)
     page.locator("#text:enabled").wait_for()
     page.evaluate(AXE.read_text(encoding="utf-8"))
-    for path in ("#/", "#/videos/a.mp4", "#/search?feature=clip%20ViT-B_32&text=3"):
+    landmarks = {
+        "#/": ".videos li",
+        "#/videos/a.mp4": ".lane canvas",
+        "#/search?feature=clip%20ViT-B_32&text=3": ".spans > li",
+        "#/videos/a.mp4?t=1.75&start=1.5&end=2&search=feature%3Dclip%2520ViT-B_32%26text%3D3": ".hit-lane canvas",
+    }
+    for path, landmark in landmarks.items():
         page.evaluate("path => { location.hash = path }", path)
-        page.locator({"#/": ".videos li", "#/videos/a.mp4": ".lane canvas"}.get(path, ".spans > li")).first.wait_for()
+        page.locator(landmark).first.wait_for()
         found = page.evaluate("() => axe.run(document, { rules: { 'video-caption': { enabled: false } } })")
         assert [(rule["id"], rule["nodes"][0]["html"]) for rule in found["violations"]] == []
         assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is cut off"
@@ -369,6 +392,7 @@ def test_static_export_opens_without_a_server(open_page: Any, run: Path, tmp_pat
     page.locator(".similarity canvas").wait_for()
     page.keyboard.press("i")
     assert page.get_by_role("button", name="Add to selection").count() == 0, "only a server knows the path of the video"
+    assert page.get_by_role("button", name="Find similar").count() == 0
 
 
 def drag(page: Any, element: Any, start: tuple[float, float], end: tuple[float, float]) -> None:

@@ -6,19 +6,32 @@ import io
 import json
 import shutil
 import zipfile
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import av
+import numpy as np
 import pytest
-from test_browser import browser, open_page, playwright, pytestmark
+from test_browser import browser, open_page, playwright, pytestmark, wait_for
 
+from support.media_files import write_video
 from support.saved_transcripts import write_transcript
-from support.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder
+from support.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder, write_features
 from video_features import read_segment_table, search
 
 __all__ = ["address", "browser", "open_page", "pytestmark", "run", "text_encoder"]
 MARKUP = "<img src=x onerror=alert(1)>"
+SEARCH = "#/search?feature=clip%20ViT-B_32&text=0"
+READ_COLUMN = """(canvas, share) => {
+    const ruler = canvas.matches(".curves canvas") ? RULER_HEIGHT : 0;
+    return [...canvas.getContext("2d").getImageData(share * canvas.width, ruler, 1, canvas.height - ruler).data];
+}"""
+READ_BRIGHTNESS = """video => {
+    const context = document.createElement("canvas").getContext("2d");
+    context.drawImage(video, 0, 0);
+    return context.getImageData(8, 8, 1, 1).data[0];
+}"""
 
 
 def search_for(page: Any, text: str) -> None:
@@ -31,6 +44,139 @@ def download(page: Any, button: Any, file: Path) -> Path:
         button.click()
     started.value.save_as(file)
     return file
+
+
+def write_scores(folder: Path, video: Path, scores: list[float], first_axis: int = 1) -> None:
+    """Write embeddings with these cosine similarities to the text "0". Each is a scene, and so a hit, of its own."""
+    embeddings = np.zeros((len(scores), 32), np.float32)
+    for step, score in enumerate(scores):
+        embeddings[step, [0, first_axis + step]] = score, np.sqrt(1 - score**2)
+    write_features(folder, video, "clip", embeddings, "ViT-B_32")
+
+
+def read_curve(canvas: Any, share: float) -> tuple[float, float]:
+    """Return the curve's height and the shading's opacity, both from 0 to 1, at a fraction of the canvas's width."""
+    canvas.wait_for()
+    pixels = np.reshape(canvas.evaluate(READ_COLUMN, share), (-1, 4))
+    blueness = (pixels[:, 2] - pixels[:, 0]) * pixels[:, 3]
+    assert blueness.max() > 0, "there is no curve"
+    return 1 - blueness.argmax() / len(pixels), np.median(pixels[:, 3]) / 255
+
+
+@pytest.mark.parametrize("offset", [0, -0.4], ids=["positive", "negative"])
+def test_curves_share_the_scale_of_the_search(offset: float, open_page: Any, tmp_path: Path) -> None:
+    write_scores(tmp_path, tmp_path / "a.mp4", [0.22 + offset, 0.30 + offset])
+    write_scores(tmp_path, tmp_path / "b.mp4", [0.20 + offset, 0.25 + offset], first_axis=3)
+    with serving(tmp_path) as other:
+        page = open_page(other + SEARCH)
+        page.get_by_text("Ranked by cosine similarity").wait_for()
+        canvases = page.locator(".curves canvas").all()
+        heights, opacities = np.transpose([read_curve(canvas, share) for canvas in canvases for share in (0.3, 0.7)])
+        assert heights == pytest.approx([0.2, 1, 0, 0.5], abs=0.1)
+        assert opacities[1] > 4 * opacities[3] > 4 * opacities[2] == 0
+
+        page.get_by_role("link", name="2. b.mp4").click()
+        height, opacity = read_curve(page.locator(".hit-lane canvas"), 0.7)
+        assert (height, opacity) == (pytest.approx(0.5, abs=0.1), opacities[3]), "a weak hit stays weak"
+        page.close()
+
+
+@pytest.mark.parametrize("scores", [[0.25], [0.25, 0.25]], ids=["single", "equal"])
+def test_scores_without_a_range_are_drawn(scores: list[float], open_page: Any, tmp_path: Path) -> None:
+    write_scores(tmp_path, tmp_path / "a.mp4", scores)
+    with serving(tmp_path) as other:
+        page = open_page(other + SEARCH)
+        height, opacity = read_curve(page.locator(".curves canvas"), 0.3)
+        assert height > 0.8 and opacity > 0.3
+        page.close()
+
+
+def test_opened_hit_shows_its_best_frame_range_and_curve(open_page: Any) -> None:
+    def check(page: Any) -> None:
+        playwright.expect(page.locator(".hit-lane")).to_contain_text("Hit 0:01.5–0:02.0")
+        playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 1.00")
+        video = page.locator("video[src]")
+        wait_for(page, lambda: video.evaluate("video => video.readyState >= 2 && !video.seeking"))
+        assert video.evaluate("video => [video.paused, video.currentTime]") == [True, pytest.approx(1.75, abs=0.01)]
+        outline, axis = page.locator(".hit-outline").bounding_box(), page.locator(".ruler").bounding_box()
+        assert (outline["x"] - axis["x"]) / axis["width"] == pytest.approx(1.5 / 4, abs=0.01)
+        assert outline["width"] / axis["width"] == pytest.approx(0.5 / 4, abs=0.01)
+
+    search_for(page := open_page(), "3")
+    page.locator(".spans > li > a").first.click()
+    check(page)
+    playwright.expect(page.locator(".hit-lane canvas")).to_be_in_viewport(ratio=1)
+    check(open_page(page.url))  # a shared link has no session storage
+    page.get_by_role("button", name="Find similar").click()
+    page.get_by_role("heading", name="similar to a.mp4 at 0:01.8").wait_for()
+    page.go_back()
+    check(page)
+    page.get_by_role("button", name="Select the hit").click()
+    page.get_by_role("button", name="Add to selection").click()
+    playwright.expect(page.locator("#selected li")).to_contain_text("a.mp4 0:01.5–0:02.0")
+    page.get_by_role("link", name="Back to the results").click()
+    playwright.expect(page.get_by_role("heading", level=1)).to_have_text("3")
+
+
+def test_hit_on_a_keyframe_does_not_open_on_the_frame_before(open_page: Any, tmp_path: Path) -> None:
+    """Frame 1 of 30 per second starts at 0.0333 s, which rounding puts into frame 0."""
+    video = tmp_path / "a.mp4"
+    write_video(video, [np.full((48, 64, 3), level, np.uint8) for level in (0, 200, 0)], fps=Fraction(30))
+    embeddings = np.eye(3, 32, dtype=np.float32)[[1, 0, 2]]
+    write_features(tmp_path / "out", video, "clip", embeddings, "ViT-B_32", seconds=0.1, settings={"keyframes": True})
+    with serving(tmp_path / "out") as other:
+        page = open_page(other + SEARCH)
+        page.locator(".spans > li > a").first.click()
+        player = page.locator("video[src]")
+        wait_for(page, lambda: player.evaluate("video => video.readyState >= 2 && !video.seeking"))
+        wait_for(page, lambda: player.evaluate(READ_BRIGHTNESS) > 100)
+        page.close()
+
+
+def test_near_duplicate_in_a_long_video_is_opened_in_detail(open_page: Any, tmp_path: Path) -> None:
+    axes = np.eye(32, dtype=np.float32)
+    embeddings = np.tile(axes[1], (3600, 1))
+    embeddings[2000] = axes[0] + 0.1 * axes[1]
+    write_features(tmp_path, tmp_path / "a.mp4", "clip", axes[[0, 1]], "ViT-B_32")
+    write_features(tmp_path, tmp_path / "long.mp4", "clip", embeddings, "ViT-B_32", seconds=3600)
+    with serving(tmp_path) as other:
+        page = open_page(other + SEARCH)
+        page.get_by_text("and 1 similar").first.click()
+        page.get_by_role("link", name="long.mp4 33:20.0–33:21.0").click()
+        canvas = page.locator(".hit-lane canvas")
+        assert [read_curve(canvas, share)[0] for share in (0.48, 0.5, 0.52)] == pytest.approx([0, 1, 0], abs=0.1)
+        assert page.locator(".hit-outline").bounding_box()["width"] > 10
+        page.close()
+
+
+def test_hit_of_an_image_search(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "video_features.analysis.search.queries.embed_image_query",
+        lambda saved, content: (np.eye(32)[int(content)], []),
+    )
+    page = open_page()
+    page.locator("#by-image:enabled").wait_for()
+    page.locator("#image").set_input_files({"name": "a.png", "mimeType": "image/png", "buffer": b"3"})
+    page.locator(".spans > li > a").first.click()
+    page.locator(".hit-lane").wait_for()
+    page.reload()
+    playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 1.00")
+    shared = open_page(page.url)
+    playwright.expect(shared.locator(".hit-lane")).to_contain_text("The query image is not stored in this tab")
+    playwright.expect(shared.locator(".hit-lane")).to_contain_text("Hit 0:01.5–0:02.0")
+
+
+@pytest.mark.parametrize(("presses", "best"), [(0, "0:00.0–0:00.5"), (2, "0:02.0–0:02.5"), (5, "0:03.5–0:04.0")])
+def test_find_similar_uses_the_current_frame(presses: int, best: str, open_page: Any) -> None:
+    """Each key press seeks by a second, and five go past the end."""
+    page = open_page("#/videos/a.mp4")
+    wait_for(page, lambda: page.locator("video").evaluate("video => video.readyState"))
+    for _ in range(presses):
+        page.keyboard.press("ArrowRight")
+    page.get_by_role("button", name="Find similar").click()
+    playwright.expect(page.locator(".spans > li").first).to_contain_text(f"a.mp4{best} · 1.00")
+    page.locator(".spans > li > a").first.click()
+    playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 1.00")
 
 
 def test_saved_results_equal_those_of_search(open_page: Any, run: Path, tmp_path: Path) -> None:
@@ -83,7 +229,9 @@ def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any
         assert (row["start_seconds"], row["end_seconds"], row["sentence"]) == (2, 3, f"Take 3 {MARKUP}")
         assert "?t=2.00&" in hit.locator("a").get_attribute("href")
         hit.locator("a").click()
-        page.locator("video[src]").wait_for()
+        wait_for(page, lambda: page.locator("video").evaluate("video => video.played.length"))
+        playwright.expect(page.locator(".hit-lane")).to_contain_text("Hit 0:02.0–0:03.0")
+        playwright.expect(page.locator(".hit-lane canvas")).to_be_hidden()
         search_for(page, "4")
         page.get_by_text("Not said in any transcript.").wait_for()
         page.close()

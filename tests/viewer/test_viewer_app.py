@@ -82,6 +82,16 @@ def test_search_finds_the_time_step(address: str) -> None:
     assert status == 400 and answer["error"] == "unsupported image format: choose a JPEG, PNG or WebP file"
 
 
+def test_curve_of_one_video(address: str) -> None:
+    (clip,) = fetch(address, "api/texts")[1]
+    fetch_when_indexed(address, f"api/features/{clip}/search?text=3")
+    (curve,) = fetch(address, f"api/features/{clip}/curves/1?text=3")[1]
+    assert (curve["name"], curve["edges"]) == ("a.mp4", [0, 0.5, 1, 1.5, 2, 2.5, 3, 3.5, 4])
+    assert curve["scores"] == pytest.approx([0, 0, 0, 1, 0, 0, 0, 0], abs=0.02)
+    for bad in ("9?text=3", "1"):
+        assert fetch(address, f"api/features/{clip}/curves/{bad}")[0] == 400
+
+
 def test_thumbnails_show_the_requested_time(address: str) -> None:
     for seconds in (0, 1.02, 3.99):
         _, content, _ = fetch(address, f"frames/1.jpg?seconds={seconds}")

@@ -62,6 +62,9 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     def search(request: Request, id: int) -> object:
         return api.search.find_similar(id, request.query_params, request.state.body)
 
+    def curves(request: Request, id: int, video_id: int) -> object:
+        return api.search.score_video(id, video_id, request.query_params, request.state.body)
+
     def needs_loading(request: Request, id: int, kind: str) -> object:
         return api.search.needs_loading(id, kind)
 
@@ -123,6 +126,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/features/{id:int}/duplicates", duplicates),
         _route("/api/features/{id:int}/region", region),
         _route("/api/features/{id:int}/search", search, methods=["GET", "POST"]),
+        _route("/api/features/{id:int}/curves/{video_id:int}", curves, methods=["GET", "POST"]),
         _route("/api/features/{id:int}/needs-loading/{kind}", needs_loading),
         _route("/api/spans.{format}", spans, methods=["POST"]),
         _route("/api/clips.zip", clips, methods=["POST"]),

@@ -25,6 +25,7 @@ MAX_DISTINCT_HITS = 24
 MAX_HITS = 500  # including near duplicates
 NEAR_DUPLICATE_SIMILARITY = 0.97
 CURVE_POINTS = 400
+DETAILED_CURVE_POINTS = 20_000  # for one video's timeline, which can be zoomed
 SHORTLIST_ROWS = 40_000  # embeddings that are compared for the first, fast search response
 INDEX_WAIT_SECONDS = 0.5  # how long a request waits for background work
 
@@ -54,8 +55,8 @@ class SearchApi:
         """Search the embedding space of a feature. The client repeats the request until the response `is_final`.
 
         Args:
-            params: `class`, `text`, or `start` and `end` in seconds of this feature's video. With `first`, a large
-                run is searched in a shortlist of videos only.
+            params: `class`, `text`, or `start` and `end` in seconds of this feature's video, which are equal for
+                a single frame. With `first`, a large run is searched in a shortlist of videos only.
             image: The content of an image file, to search by instead.
         """
         contents = self._watcher.contents
@@ -92,8 +93,19 @@ class SearchApi:
                 span["probability"] = to_probability(best.score)
             state["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
         ids = list(dict.fromkeys(span["video"] for span in spans))
-        curves = [_curve_payload(entry, query) for entry in entries if entry.video.id in ids]
+        curves = [_curve_payload(entry, query, CURVE_POINTS) for entry in entries if entry.video.id in ids]
         return {**state, "spans": spans, "curves": sorted(curves, key=lambda curve: ids.index(curve["video"]))}
+
+    def score_video(
+        self, feature_id: int, video_id: int, params: Mapping[str, str], image: bytes = b""
+    ) -> list[JsonObject]:
+        """Return a detailed curve for each indexed output of one video. The query is given as in `find_similar`."""
+        contents = self._watcher.contents
+        item, video = contents.get_features(feature_id), contents.get_video(video_id)
+        query, _ = self._embed_query(item, params, image)
+        queries.check_query_vector(item, query)
+        entries = self._watcher.get_index(item.space).entries()
+        return [_curve_payload(entry, query, DETAILED_CURVE_POINTS) for entry in entries if entry.video.id == video.id]
 
     def find_spoken(self, text: str) -> JsonObject:
         """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
@@ -161,10 +173,10 @@ def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
     return float(hit.embedding @ other.embedding) >= NEAR_DUPLICATE_SIMILARITY
 
 
-def _curve_payload(entry: IndexEntry, query: Vectors) -> JsonObject:
-    """Return the similarity of a video to the query over time, as the highest score in each of a few bins."""
+def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObject:
+    """Return the similarity of a video to the query over time, as the highest score in each bin."""
     scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
-    bounds = np.linspace(0, len(scores), min(CURVE_POINTS, len(scores)) + 1).astype(np.intp)[:-1]
+    bounds = np.linspace(0, len(scores), min(max_bins, len(scores)) + 1).astype(np.intp)[:-1]
     return {
         "video": entry.video.id,
         "name": escape_unprintable(entry.video.name),

@@ -20,13 +20,26 @@ class DuplicatesPage {
     let found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
     while (!found.samples && feature === this.feature) found = await fetchJson(`api/features/${feature}/duplicates`);
     if (feature !== this.feature) return;
-    this.content.replaceChildren(
-      h("p", {}, "These are the least similar pairs at each threshold. Choose the lowest threshold whose pairs are still copies, and run its command."),
-      ...found.warnings.map((text) => h("p", { class: "failure" }, text)),
-      ...found.samples.map(({ threshold, duplicates, pairs }) => h("section", {},
-        h("h2", {}, `Threshold ${threshold}: ${pluralize(duplicates, "duplicate")} among ${found.shots ? pluralize(found.shots, "shot") : pluralize(found.videos, "video")}`),
-        h("p", { class: "faint" }, pairs.length ? h("code", {}, `${found.command} --threshold ${threshold}`) : "No additional pairs."),
-        h("ul", {}, pairs.map((pair) => new PlayingPair(pair).element)))));
+    this.show(found);
+  }
+
+  /** Thresholds without pairs share a line, so that the pairs are on the first screen. */
+  show({ samples, warnings, command, shots, videos }) {
+    const among = `among ${shots ? pluralize(shots, "shot") : pluralize(videos, "video")}`;
+    const listThresholds = (some) => `${some.length === 1 ? "Threshold" : "Thresholds"} ${some.map((sample) => sample.threshold).join(", ")}`;
+    const withPairs = samples.filter((sample) => sample.pairs.length);
+    const withoutDuplicates = samples.filter((sample) => !sample.duplicates);
+    const withoutNewPairs = samples.filter((sample) => sample.duplicates && !sample.pairs.length);
+    this.content.replaceChildren(...presentChildren([
+      withPairs.length > 0 && h("p", {}, "These are the least similar pairs at each threshold. Choose the lowest threshold whose pairs are still copies, and run its command."),
+      warnings.map((text) => h("p", { class: "failure" }, text)),
+      withoutDuplicates.length > 0 && h("h2", {}, `${listThresholds(withoutDuplicates)}: 0 duplicates ${among}`),
+      withPairs.map(({ threshold, duplicates, pairs }) => h("section", {},
+        h("h2", {}, `Threshold ${threshold}: ${pluralize(duplicates, "duplicate")} ${among}`),
+        h("p", { class: "faint" }, h("code", {}, `${command} --threshold ${threshold}`)),
+        h("ul", {}, pairs.map((pair) => new PlayingPair(pair).element)))),
+      withoutNewPairs.length > 0 && h("p", { class: "empty" }, `${listThresholds(withoutNewPairs)}: No additional pairs.`),
+    ]));
   }
 }
 
@@ -42,7 +55,7 @@ class PlayingPair {
     const { name } = videoById.get(id);
     const player = h("video", { controls: true, playsinline: true, preload: "metadata", "aria-label": name, ontimeupdate: () => this.repeat() });
     player.muted = true;
-    const caption = h("figcaption", { class: "faint" }, `${role}: `, h("a", { href: videoUrl(name, start) }, name), h("br"), `${formatTime(start)}–${formatTime(end)}`);
+    const caption = h("figcaption", { class: "faint" }, `${role}: `, h("a", { href: videoUrl(name, start) }, name), h("br"), formatRange(start, end));
     return { id, start, end, player, element: h("figure", {}, player, caption) };
   }
 

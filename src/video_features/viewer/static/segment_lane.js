@@ -37,7 +37,7 @@ class SegmentLane {
   showValues(seconds) {
     const here = this.ranges.filter(({ start, end }) => start <= seconds && seconds < end);
     if (this.shown === (this.shown = JSON.stringify(here))) return;
-    const describe = ({ start, end, label, details }) => [h("b", {}, label || `${formatTime(start)}–${formatTime(end)}`), " ", h("small", {}, details), " "];
+    const describe = ({ start, end, label, details }) => [h("b", {}, label || formatRange(start, end)), " ", h("small", {}, details), " "];
     this.legend.replaceChildren(...(here.length ? here.flatMap(describe) : [h("small", {}, this.count)]));
   }
 }
