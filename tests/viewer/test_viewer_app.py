@@ -82,6 +82,16 @@ def test_search_finds_the_time_step(address: str) -> None:
     assert status == 400 and answer["error"] == "unsupported image format: choose a JPEG, PNG or WebP file"
 
 
+def test_frame_after_the_last_time_step_is_searched_by_that_step(address: str) -> None:
+    clip = fetch(address, "api/videos/1")[1]["features"][0]["id"]
+    found = fetch_when_indexed(address, f"api/features/{clip}/search?start=4.2&end=4.2")
+    assert (found["spans"][0]["name"], found["spans"][0]["start"]) == ("a.mp4", 3.5)
+    assert "3.50 s to 4.00 s" in found["warnings"][0]
+    assert fetch_when_indexed(address, f"api/features/{clip}/search?start=3.9&end=3.9")["warnings"] == []
+    status, answer, _ = fetch(address, f"api/features/{clip}/search?start=5&end=5")
+    assert (status, answer["error"]) == (400, "there are no embeddings at 5.00 s")
+
+
 def test_curve_of_one_video(address: str) -> None:
     (clip,) = fetch(address, "api/texts")[1]
     fetch_when_indexed(address, f"api/features/{clip}/search?text=3")

@@ -14,10 +14,12 @@ import numpy as np
 from .._utils.hints import render
 from ..analysis.search import queries
 from ..analysis.search.folder_items import FeatureItem
+from ..analysis.search.indexed_output import get_step_times
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
+from ..results import Features
 from ..results.vectors import Vectors, l2_normalize
 from .folder_contents import FolderWatcher
 
@@ -138,7 +140,25 @@ class SearchApi:
                 return embedding, [warning] if warning else []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
-        return queries.embed_span_query([item.features], float(params["start"]), float(params["end"])), []
+        start, end = float(params["start"]), float(params["end"])
+        if start == end:
+            return _embed_frame_query(item.features, start)
+        return queries.embed_span_query([item.features], start, end), []
+
+
+def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
+    """Return the saved embedding at a time, and any warning.
+
+    The end of a video is often too short for a time step of its own, and then gets the last step's embedding.
+    """
+    starts, ends = get_step_times(features)
+    last = int(ends.argmax())
+    start, end = float(starts[last]), float(ends[last])
+    if end <= seconds < end + (end - start):
+        warning = f"This frame has no embedding, so the query is the last one, from {start:.2f} s to {end:.2f} s."
+        middle = (start + end) / 2
+        return queries.embed_span_query([features], middle, middle), [warning]
+    return queries.embed_span_query([features], seconds, seconds), []
 
 
 def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:
