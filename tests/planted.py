@@ -295,9 +295,9 @@ FAULTS = [
     ),
     Fault(
         "probabilities do not sum to 1",
-        "extraction/batching.py",
-        "np.logaddexp.reduce(row)",
-        "row.max()",
+        "extraction/class_scores.py",
+        "np.logaddexp.reduce(logits)",
+        "logits.max()",
         "runner/test_api.py -k softmax",
     ),
     Fault(

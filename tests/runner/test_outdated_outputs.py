@@ -117,6 +117,26 @@ def test_window_that_was_taken_for_a_clip(videos: list[Path], monkeypatch: pytes
     check_outdated(videos, [False, True], "wide", revision=4, segments=table)
 
 
+@pytest.mark.parametrize(
+    ("settings", "is_outdated"),
+    [
+        ({"show_pred": True, "per": "video"}, True),
+        ({"show_pred": True, "steps": 2}, True),
+        ({"show_pred": True}, False),
+        ({"per": "video"}, False),
+    ],
+)
+def test_predictions_of_the_middle_frame(
+    videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: Any, is_outdated: bool
+) -> None:
+    model = WithHead(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), nn.Identity())
+    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
+    monkeypatch.setattr(Wide, "build_model", lambda self, checkpoint: model)
+    monkeypatch.setattr(Wide, "get_labels", lambda self: ["red", "green", "blue"])
+    run(videos, "wide", **settings)
+    check_outdated(videos, [is_outdated] * 2, "wide", revision=5, **settings)
+
+
 def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     run(videos, "wide")

@@ -17,13 +17,13 @@ import numpy as np
 from ..errors import MediaError
 from ..media import Frame
 from ..messages import Hint, Message, either
-from ..results import ClassScore
 from ..runtimes.base import Array, retained_bytes
 from ..runtimes.gpu_allocator import retry_with_spilling
 from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from ..runtimes.model_runner import ModelRunner, concatenate_outputs
 from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
+from .class_scores import ClassScores
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.audiovisual_sampler import FrameWithAudio
 from .sampling.base import AudioExcerpt
@@ -32,7 +32,6 @@ from .stream_model import StreamModel
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .zero_shot import ZeroShotHead
 
-TOP_K = 5  # classes per prediction
 InputItem = Frame | AudioExcerpt | TimedEmbedding
 
 # Peak until a frame is preprocessed: 1.5 to 3 bytes as decoded, 3 in RGB, and up to 12 as floats or 4 in PIL.
@@ -161,12 +160,13 @@ class PendingWindow:
                 )
         return expected
 
-    def to_embedding(self, stream: Stream, value: Array, classes: tuple[ClassScore, ...]) -> TimedEmbedding:
+    def to_embedding(self, stream: Stream, value: Array, scores: ClassScores | None) -> TimedEmbedding:
         """Attach the window's time range, padding and predicted classes to the model's output for it."""
         spans = [item.span for item in self.items]
         padding = self.padding + sum(span.padding for span in spans)
         steps = () if stream.steps is None else stream.steps.spans(spans, self.padding, len(value))
-        return TimedEmbedding(EmbeddingSpan(spans[0].seconds, spans[-1].end_seconds, padding, classes), value, steps)
+        span = EmbeddingSpan(spans[0].seconds, spans[-1].end_seconds, padding).with_scores(scores)
+        return TimedEmbedding(span, value, steps)
 
 
 WindowResults = dict[PendingWindow, TimedEmbedding | Exception]
@@ -307,12 +307,12 @@ def compute_embeddings(
     if stream.crops > 1:
         values = values.reshape(len(windows), stream.crops, *values.shape[1:])
         logits = None if logits is None else logits.reshape(len(windows), stream.crops, -1).mean(axis=1)
-    classes: Iterable[tuple[ClassScore, ...]] = [()] * len(windows)
+    scores: Sequence[ClassScores | None] = [None] * len(windows)
     if logits is not None and stream.labels is not None:
         uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
-        classes = top_classes(logits, stream.labels, sigmoid=uses_sigmoid)
-    results = zip(windows, values, classes, strict=True)
-    return [window.to_embedding(stream, value, top) for window, value, top in results]
+        scores = [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in logits]
+    results = zip(windows, values, scores, strict=True)
+    return [window.to_embedding(stream, value, window_scores) for window, value, window_scores in results]
 
 
 def collate_crop(stream: Stream, items: Sequence[Any], crop: int) -> Any:
@@ -327,13 +327,3 @@ def _hint_numpy_inputs(function: str) -> Iterator[None]:
         yield
     except (TypeError, AttributeError) as error:
         raise TypeError(f"the {function} gets NumPy arrays: {error}") from error
-
-
-def top_classes(logits: Array, labels: Sequence[str], *, sigmoid: bool = False) -> Iterator[tuple[ClassScore, ...]]:
-    """Yield the `TOP_K` classes of each row of logits (B, classes), with softmax or sigmoid probabilities."""
-    for row in logits.astype(np.float64):
-        with np.errstate(invalid="ignore"):  # `FiniteCheck` reports infinities
-            log_denominator = np.logaddexp(0, row) if sigmoid else np.logaddexp.reduce(row)
-            probabilities = np.exp(row - log_denominator)
-        best = np.argsort(-row, kind="stable")[:TOP_K]
-        yield tuple(ClassScore(labels[index], float(row[index]), float(probabilities[index])) for index in best)

@@ -620,9 +620,9 @@ def _find_need_for_length(extractor: Extractor) -> Setting | str | None:
 
 
 def _needs_middle(extractor: Extractor) -> bool:
-    """Return whether a segment's embedding or its predictions are those of its middle."""
+    """Return whether a segment's embedding is that of its middle."""
     _, reduction = get_segmentation_settings(extractor.settings)
-    return reduction == "middle" or (reduction is not None and extractor.predicts)
+    return reduction == "middle"
 
 
 def _is_live(source: object) -> TypeGuard[FrameIterator | Pipe]:

@@ -316,7 +316,7 @@ class FeaturePipeline:
         if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
-        self._spans[key].append(embedding.span)
+        self._spans[key].append(replace(embedding.span, scores=None))  # they may be far larger than the embedding
 
     def _store_pooled(self) -> None:
         end = self._limit_to_range(self._last_end)

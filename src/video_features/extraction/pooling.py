@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from fractions import Fraction
 
 import numpy as np
@@ -14,6 +15,7 @@ from ..media.timeline.frame_ranges import ROUNDING_SECONDS
 from ..media.timeline.segments import Segment
 from ..runtimes.base import Array
 from ..settings.feature_settings import Reduction
+from .class_scores import ClassScoresMean
 from .sampling.base import Sampler
 from .sampling.timeline import StepGrid
 from .stream import Stream
@@ -22,7 +24,7 @@ from .zero_shot import to_unit_length
 
 
 class SegmentPooler:
-    """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
+    """Reduces a segment's embeddings and class scores to their mean, or to those of the middle step.
 
     With `weigh_by_duration`, for steps of different lengths, the mean is weighted by the time that each spends in the
     segment, and the middle step is the one that covers its middle.
@@ -36,6 +38,7 @@ class SegmentPooler:
         self._nearest: TimedEmbedding | None = None
         self._sum: Array = np.zeros(())
         self._total_weight = 0.0
+        self._mean_scores = ClassScoresMean()
         self._padding = 0
 
     def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
@@ -47,6 +50,8 @@ class SegmentPooler:
         self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
         self._total_weight += weight
         self._padding += embedding.span.padding
+        if embedding.span.scores is not None:
+            self._mean_scores.add(embedding.span.scores, weight)
 
     def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
         start, end = embedding.span.seconds, embedding.span.end_seconds
@@ -57,14 +62,13 @@ class SegmentPooler:
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
         if self._nearest is None:
             return None
-        value = self._nearest.value
-        padding = self._nearest.span.padding
-        if self._takes_mean:
-            value = (self._sum / self._total_weight).astype(np.float32)
-            padding = self._padding
-            if self._stream.is_normalized:
-                value = to_unit_length(value)
-        return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)
+        span = EmbeddingSpan(start, end, self._nearest.span.padding, self._nearest.span.classes)
+        if not self._takes_mean:
+            return TimedEmbedding(span, self._nearest.value)
+        value = (self._sum / self._total_weight).astype(np.float32)
+        if self._stream.is_normalized:
+            value = to_unit_length(value)
+        return TimedEmbedding(replace(span, padding=self._padding).with_scores(self._mean_scores.compute()), value)
 
 
 class StepPooler:
@@ -122,7 +126,7 @@ class _OpenStep:
             self._pool(self._joiner.finish())
         mean = self._pooler.result(*self._times)
         assert mean is not None
-        return TimedEmbedding(EmbeddingSpan(*self._times, classes=mean.span.classes), mean.value)
+        return TimedEmbedding(replace(mean.span, padding=0), mean.value)
 
     def _pool(self, embeddings: Iterable[TimedEmbedding]) -> None:
         for embedding in embeddings:

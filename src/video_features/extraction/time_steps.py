@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
 
 from ..media.timeline.windows import Window
 from ..results import ClassScore
 from ..runtimes.base import Array
+from .class_scores import ClassScores
 
 
 @dataclass(frozen=True)
@@ -24,6 +25,12 @@ class EmbeddingSpan:
     classes: tuple[ClassScore, ...] = ()  # best first
     text: str = ""  # kept if the stream has `has_texts`
     language: str = ""  # spoken during the span, as a code such as "fr"
+    # Of all classes, for pooling. They are dropped when the time step is stored.
+    scores: ClassScores | None = field(default=None, repr=False, compare=False)
+
+    def with_scores(self, scores: ClassScores | None) -> EmbeddingSpan:
+        """Return the span with these scores and their best classes, if there are any."""
+        return self if scores is None else replace(self, classes=scores.select_best(), scores=scores)
 
 
 @dataclass(frozen=True)

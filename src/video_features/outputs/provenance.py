@@ -48,7 +48,7 @@ OPTIONAL_SOURCE_FIELDS = (
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
-REVISION = 5  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
+REVISION = 6  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
 FIRST_REVISION = 1
 PWC_WARP_REVISION = 3  # the first in which PWC-Net always aligns corners
 PYTORCH_I3D_REVISION = 4  # the first in which the names in an I3D checkpoint select its padding and epsilon

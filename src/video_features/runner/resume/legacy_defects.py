@@ -24,6 +24,7 @@ import numpy as np
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, failure_reason
 from ...extraction import Extractor, ImageTransform, normalize_embeddings
+from ...extraction.input_choices import takes_clips
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
 from ...extraction.sampling.visual_sampler import VisualSampler
@@ -53,6 +54,7 @@ from ...results import Features
 from ...results.vectors import SHOTS
 from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
+from ...settings.sampling_choices import SamplingChoices
 from ...settings.shared import get_shared
 from ...storage.locations import is_remote
 from .recomputed_outputs import (
@@ -325,6 +327,15 @@ def _took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
         return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
 
 
+def _pools_predictions(extractor: Extractor) -> bool:
+    """Whether a time step's predictions are a mean. A clip model has one output for each step of `every` or `steps`."""
+    if not extractor.predicts:
+        return False
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
+    is_clip_model = takes_clips(extractor.settings, extractor.streams)
+    return takes_mean or (SamplingChoices.from_settings(extractor.settings).has_steps and not is_clip_model)
+
+
 CORRECTIONS = (
     Correction(2, "it did not pad clips as TensorFlow does", _had_reference_padding),
     Correction(2, Message("it padded frames with black to fill {crop_size}"), _had_padded_crop),
@@ -354,6 +365,7 @@ CORRECTIONS = (
         lambda extractor: extractor.table is not None,
         _took_window_for_clip,
     ),
+    Correction(6, "it saved the predictions of the middle input instead of their mean", _pools_predictions),
 )
 
 
