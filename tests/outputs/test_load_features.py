@@ -22,7 +22,16 @@ from support import legacy_outputs
 from support.media_files import gray_frames, write_video
 from support.packed_datasets import extracted
 from support.s3_server import delete, objects, put, s3
-from video_features import Features, OutputError, SettingsError, extract, iter_features, load_features
+from video_features import (
+    Features,
+    OutputError,
+    SettingsError,
+    extract,
+    iter_features,
+    load_features,
+    open_index,
+    search,
+)
 from video_features.models import registry
 from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
@@ -512,3 +521,20 @@ def test_npy_header_is_parsed_again_after_a_thread_race(tmp_path: Path, monkeypa
 
     monkeypatch.setattr(ast, "literal_eval", disturbed)
     check_equal(load_features(tmp_path), make_features("resnet"))
+
+
+def test_folder_of_videos_gets_one_line(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    videos = tmp_path / "videos"
+    videos.mkdir()
+    write_video(videos / "a.mp4", gray_frames(2, 4, 4))
+    with pytest.raises(OutputError, match=r"no finished outputs.*first run `extract`"):
+        load_features(videos, video="a")
+    with pytest.raises(OutputError, match="first run"):
+        search(videos, "a dog")
+    assert not caplog.messages
+    assert list(iter_features(videos, "clip")) == [] and open_index(videos).videos == []
+    assert len(caplog.messages) == caplog.text.count("first run `extract`") == 2
+
+    caplog.clear()
+    save(videos, "save_numpy", make_features("clip"))
+    assert len(list(iter_features(videos))) == 1 and "first run" not in caplog.text

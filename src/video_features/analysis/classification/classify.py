@@ -17,7 +17,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable, missing_ex
 from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import open_index
+from ...outputs.readers.index import load_index
 from ...outputs.segments import check_segment_path
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
@@ -148,7 +148,7 @@ def classify(
     if balance and method != "linear":
         raise SettingsError(Message("{balance} needs {method}", method="linear"))
     _require_scikit_learn()
-    index = open_index(folder)
+    index = load_index(folder)
     feature_sets = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()

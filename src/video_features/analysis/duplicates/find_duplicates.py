@@ -21,7 +21,7 @@ from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import open_index
+from ...outputs.readers.index import load_index
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
@@ -193,14 +193,14 @@ def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
     """Return the features of one model in the folder and, if there is one, in the folder to check against."""
-    index = open_index(path).without_stray_arrays()
+    index = load_index(path).without_stray_arrays()
     first = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()
     if against is None:
         return get_single_feature_set(first), None
     check_not_empty(Setting("against"), fspath(against))
-    other_index = open_index(against).without_stray_arrays()
+    other_index = load_index(against).without_stray_arrays()
     second = other_index.select_embeddings(feature)
     other_index.warn_about_missing()
     return get_single_feature_set(first, among=second), get_single_feature_set(second, among=first)

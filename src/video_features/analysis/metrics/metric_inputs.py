@@ -16,7 +16,7 @@ from ...errors import OutputError, format_exception
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
-from ...outputs.readers.index import OutputIndex, open_index
+from ...outputs.readers.index import OutputIndex, load_index
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, parse_location, split_location
 from .base import Metric, PerVideoMetric
@@ -95,7 +95,7 @@ def _load_summary(file: Location) -> ComparedSet:
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:
     """Open each path. If a folder has features of several models, use the model that the sets have in common."""
     summaries = {path: _load_summary(parse_location(path)) for path in paths if fspath(path).endswith(SUMMARY_SUFFIX)}
-    indexes = {path: open_index(path) for path in paths if path not in summaries}
+    indexes = {path: load_index(path) for path in paths if path not in summaries}
     folders = {path: index.select_embeddings(feature) for path, index in indexes.items()}
     for index in indexes.values():
         index.warn_about_missing()

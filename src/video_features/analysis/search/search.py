@@ -16,7 +16,7 @@ from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import OutputIndex, open_index
+from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
@@ -158,7 +158,7 @@ def search(
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(FolderItems(open_index(folder), is_lazy=True), all_queries, options)
+    rows = _search_folder(FolderItems(load_index(folder), is_lazy=True), all_queries, options)
     unmatched = [query.label for query in all_queries if not rows[query]]
     if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))

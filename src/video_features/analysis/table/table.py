@@ -12,7 +12,7 @@ from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, Message, Setting
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import open_index
+from ...outputs.readers.index import load_index
 from ...outputs.segments import (
     SegmentRow,
     SegmentTable,
@@ -136,7 +136,7 @@ def open_table(
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)
-    builder = TableBuilder(SavedRun(open_index(folder)), per or "video", segments, texts, feature, pairs_file)
+    builder = TableBuilder(SavedRun(load_index(folder)), per or "video", segments, texts, feature, pairs_file)
     with closing(RowStore(builder.columns, where, builder.explain_optional_columns())) as rows:
         rows.fill(builder.iter_rows(progress))
         if output is not None:

@@ -15,7 +15,7 @@ from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
 from ...storage.locations import parse_location
 from ..provenance import OutputMetadata
-from ..readers.index import OutputIndex, open_index
+from ..readers.index import OutputIndex, load_index
 from ..readers.saved_videos import SavedVideo
 from .dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, merge_cards, render_dataset_card
 from .hub_upload import CARD_NAME, HubDataset, check_hub_limits
@@ -58,7 +58,7 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     root = parse_location(folder)
     if not isinstance(root, Path):
         raise SettingsError(f"{root}: expected a local folder; copy the outputs there first")
-    index = open_index(root)
+    index = load_index(root)
     groups = _group_by_provenance(index, root)
     if not groups:
         raise OutputError(f"{root}: has no finished outputs to upload")

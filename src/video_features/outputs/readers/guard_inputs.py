@@ -11,7 +11,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
 from ...storage.locations import Location
 from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
-from .index import open_index
+from .index import load_index
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
 def _list_folder_inputs(root: Location) -> Iterator[Location]:
     # Not a folder; the command reports that when it reads it.
     with log_and_ignore(OutputError, log, "No inputs in %s", root):
-        for video in open_index(root).videos:
+        for video in load_index(root).videos:
             if video.sources:
                 yield video.path
             for output in (*video.all_outputs, *video.former_outputs):

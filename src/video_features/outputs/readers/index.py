@@ -15,7 +15,7 @@ from pathlib import Path
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
-from ...messages import Setting
+from ...messages import Setting, to_message
 from ...results import Features
 from ...results.selectors import suggest_selector
 from ...settings.parsing import check_not_empty
@@ -33,12 +33,15 @@ from .video_names import Match, VideoNames, list_lookup_names
 log = logging.getLogger(__name__)
 
 CHANGED_WARNING = "%s: changed since extraction; run `extract --overwrite` on it"
+NO_OUTPUTS_HINT = "if it holds videos, first run `extract` on them, and pass its output folder here"
 MAX_SINGLE_LOOKUPS = 100  # more names are matched against all videos at once
 
 
 @legacy_keywords({"path": "folder"})
 def open_index(folder: str | PathLike[str]) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
+
+    Logs a warning if the folder has no outputs.
 
     Examples:
         ```python
@@ -54,6 +57,15 @@ def open_index(folder: str | PathLike[str]) -> OutputIndex:
     Raises:
         OutputError: The folder does not exist or cannot be read.
     """
+    index = load_index(folder)
+    if not index.listing.outputs:
+        cause = f"{escape_unprintable(index.name)}: no finished outputs were found in this folder or below it"
+        log.warning(to_message(cause, hints=[NO_OUTPUTS_HINT]))
+    return index
+
+
+def load_index(folder: str | PathLike[str]) -> OutputIndex:
+    """Like `open_index`, for callers that have their own error for a folder without outputs."""
     check_not_empty(Setting("folder"), fspath(folder))
     root = parse_location(folder)
     return OutputIndex(root, list_outputs(root))

@@ -30,7 +30,7 @@ from .discovery import (
     list_outputs,
     list_outputs_of_file,
 )
-from .index import OutputIndex, open_index, prefer_entire_videos, warn_if_changed
+from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .namesakes import find_namesake, fits_other_members
 from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
@@ -180,7 +180,7 @@ def _suggest_arguments(location: Location, video: str | None, feature: str | Non
     if not examples:
         outputs = _find_outputs(location, None, None)
         if not outputs:
-            return ""
+            return f"; {NO_OUTPUTS_HINT}"
         name = _find_closest_name(video, outputs)
         examples.append((name, _find_closest_selector(feature, [item for item in outputs if item.name == name])))
     calls = " or ".join(f"video={name!r}, feature={selector!r}" for name, selector in examples)
@@ -235,7 +235,8 @@ def iter_features(
 ) -> Iterator[Features[Any]]:
     """Iterate over all finished outputs in a folder, sorted by subfolder and name.
 
-    A video that was renamed and extracted again is yielded once, under its new name.
+    A video that was renamed and extracted again is yielded once, under its new name. Logs a warning if the folder has
+    no outputs.
 
     `name`, `source`, `feature`, `model_name`, `record` and `shapes` come from the metadata alone. The arrays are read
     on first access, which raises OutputError if they are damaged.
