@@ -23,6 +23,7 @@ from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
+from .extraction.color_notice import ColorNotice
 from .extraction.whole_video.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
@@ -49,6 +50,7 @@ from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.lazy_run import Run, RunSummary
 from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
+from .runner.notices import has_default_colors, warn_about_unused_prompts
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
@@ -422,6 +424,9 @@ def load(
         for name, feature_settings in request.features.items()
     }
     (extractor,) = replace(request, features=features).build_extractors()
+    warn_about_unused_prompts(request)
+    if has_default_colors(request, extractor.name):
+        extractor = extractor.changed(vf_color_notice=ColorNotice())
     given = [name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES]
     loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name), given)
     defer_conversions(loaded)

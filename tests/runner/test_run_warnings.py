@@ -1,23 +1,45 @@
-"""What a run reports once: an ignored color tag, and rows that differ only in ignored columns."""
+"""What a run reports once: ignored color tags, columns and prompts, kept outputs, and mixed settings."""
 
 from __future__ import annotations
 
+import pickle
+import shutil
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 
 from support import transparent_models
 from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media_files import gray_frames, write_video
-from video_features import extract, read_list
+from video_features import extract, load, plan, read_list
 from video_features.cli.main import cli
+from video_features.extraction import ImageTransform
+from video_features.models.clip import Clip
+from video_features.outputs.readers import sidecar_outputs
+from video_features.settings import FrameSettings, setting
+
+
+class Prompted(transparent_models.Pixels):
+    name = "prompted"
+    weights = dict.fromkeys(["ViT-B/32", "RN50"], transparent_models.Pixels.weights)
+    transform = ImageTransform(resize=(4,), crop=(4, 4))
+    Settings = Clip.Settings
+
+
+class OwnPrompts(transparent_models.Pixels):
+    name = "own_prompts"
+
+    class Settings(FrameSettings):
+        pred_texts: str | None = setting(None, "Texts that the embeddings depend on.")
 
 
 @pytest.fixture(autouse=True)
 def inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    transparent_models.register(monkeypatch)
+    transparent_models.register(monkeypatch, Prompted, OwnPrompts)
     monkeypatch.chdir(tmp_path)
     write_video(Path("a.mp4"), gray_frames(4, 4, 4))
 
@@ -39,6 +61,17 @@ def test_ignored_color_tag(tag: str, settings: dict[str, Any], count: int, caplo
         assert not extract(["a.mp4", "b.mp4", "c.mkv"], "pixels", output="out", **settings).run().failed
     assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
 
+    for method in ("extract", "iter_extract"):
+        for is_pickled in (False, True):
+            caplog.clear()
+            extractor = load("pixels", **settings)
+            if is_pickled:
+                extractor = pickle.loads(pickle.dumps(extractor))
+            for path in ("a.mp4", "b.mp4", "c.mkv"):
+                pieces = [extractor.extract(path)] if method == "extract" else extractor.iter_extract(path)
+                assert not any(piece.warnings for piece in pieces)
+            assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
+
 
 @pytest.mark.parametrize(
     ("rows", "count"),
@@ -55,3 +88,117 @@ def test_rows_that_differ_only_in_boxes(rows: list[str], count: int, caplog: pyt
     assert caplog.text.count("ignored columns (x)") == count
     result = CliRunner().invoke(cli, ["extract", "pixels", "--from-list", "boxes.csv"])
     assert result.exit_code == 0 and caplog.text.count("ignored columns (x)") == 2 * count
+
+
+@pytest.fixture
+def videos() -> list[str]:
+    """b.mp4 to d.mp4, which differ from each other and from a.mp4."""
+    names = ["b.mp4", "c.mp4", "d.mp4"]
+    for index, name in enumerate(names):
+        write_video(Path(name), gray_frames(5 + index, 4, 4))
+    return names
+
+
+def run(caplog: pytest.LogCaptureFixture, videos: Any, feature: str = "pixels", **settings: Any) -> list[str]:
+    """Extract into `out`, and return the warnings."""
+    caplog.clear()
+    assert not extract(videos, feature, output="out", runtime="torch", **settings).run(progress=False).failed
+    return [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+
+
+def test_prompts_without_predictions(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
+    (warning,) = run(caplog, videos, "prompted", pred_texts=["a dog"])
+    assert "pred_texts" in warning and "add show_pred=True" in warning
+    load("prompted", pred_texts=["a dog"])
+    plan(videos, "prompted", pred_texts=["a dog"])
+    assert caplog.messages.count(warning) == 3
+
+    caplog.clear()
+    load("prompted")
+    load("own_prompts", pred_texts="a dog")
+    plan(videos, "prompted", pred_texts=["a dog"], show_pred=True)
+    assert "pred_texts" not in caplog.text
+
+
+def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
+    assert run(caplog, videos, overwrite=True) == []  # nothing was there
+    assert run(caplog, videos) == []
+    for inputs in (videos, ["a.mp4", *videos]):
+        (warning,) = run(caplog, inputs, overwrite=True)
+        assert "overwrite=True replaces only" in warning and "kept 3 outputs" in warning
+    write_video(Path("a.mp4"), gray_frames(9, 4, 4))
+    assert run(caplog, ["a.mp4", *videos], overwrite=True) == []  # it has replaced one
+
+    shutil.rmtree("out/pixels")  # as the hint says
+    assert extract(videos, "pixels", output="out", overwrite=True).run().done == 3
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+@pytest.mark.parametrize("is_array", [False, True])
+def test_video_with_other_settings(
+    format: str, is_array: bool, caplog: pytest.LogCaptureFixture, videos: list[str]
+) -> None:
+    added: Any = videos[:2]
+    settings: dict[str, Any] = {"format": format}
+    if is_array:
+        added = {"b": np.zeros((4, 4, 4, 3), np.uint8), "c": np.ones((4, 4, 4, 3), np.uint8)}
+        settings["source_fps"] = 25
+    assert run(caplog, "a.mp4", frame_step=2, format=format) == []
+    (warning,) = run(caplog, added, **settings)
+    assert "mixes the pixels features in out: a was extracted with other settings (frame_step was 2 and" in warning
+    assert run(caplog, added, **settings) == []  # adds nothing
+    assert run(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
+    assert run(caplog, "d.mp4", frame_step=2, format=format) == []
+
+
+def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
+    run(caplog, "a.mp4", frame_step=2)
+    for options in (["--dry-run"], []):
+        result = CliRunner().invoke(cli, ["extract", "pixels", *videos, "-o", "out", *options])
+        assert result.exit_code == 0
+    assert caplog.text.count("adding b.mp4 mixes") == caplog.text.count("mixes") == 2
+
+
+def test_overwrite_of_some_videos(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
+    run(caplog, videos, frame_step=2)
+    (warning,) = run(caplog, videos[:2], overwrite=True)
+    assert "this run has mixed the pixels features in out: d was extracted with other settings" in warning
+    assert run(caplog, "a.mp4") == []  # it has the settings of most outputs
+    assert run(caplog, videos, overwrite=True) == []  # as the hint says
+
+
+def test_overwrite_ignores_the_copy_under_a_former_name(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
+    run(caplog, "a.mp4", frame_step=2)
+    Path("a.mp4").rename("z.mp4")
+    run(caplog, "z.mp4", frame_step=2)
+    assert run(caplog, "z.mp4", overwrite=True) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({"feature": "own_prompts", "frame_step": 2}, {}),
+        ({"feature": "prompted", "model": "RN50", "frame_step": 2}, {"feature": "prompted"}),
+        ({"batch_size": 2, "format": "pickle"}, {}),
+        ({"feature": "prompted", "pred_texts": ["a dog"]}, {"feature": "prompted"}),
+        ({"fast": True}, {}),
+        ({}, {"fast": True}),
+        ({"video_stream": 0}, {}),
+        ({"segments": "a.csv"}, {"segments": "b.csv"}),
+    ],
+)
+def test_ordinary_additions(
+    first: dict[str, Any], second: dict[str, Any], caplog: pytest.LogCaptureFixture, videos: list[str]
+) -> None:
+    for name in "ab":
+        Path(f"{name}.csv").write_text(f"path,start_seconds,end_seconds\n{name}.mp4,0,0.1\n")
+    run(caplog, "a.mp4", **first)
+    assert run(caplog, "b.mp4", **second) == []
+
+
+def test_added_array_reads_few_other_outputs(caplog: pytest.LogCaptureFixture) -> None:
+    arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
+    run(caplog, arrays, source_fps=25, frame_step=2)
+    with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
+        assert len(run(caplog, {"new": arrays["v0"]}, source_fps=25)) == 1
+    assert parse.call_count < 15

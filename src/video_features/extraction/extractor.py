@@ -48,6 +48,7 @@ from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
 from .batching import Batcher
+from .color_notice import ColorNotice
 from .device_check import find_device_fault
 from .fast_mode import FastChoices
 from .input_choices import (
@@ -155,6 +156,8 @@ class Extractor:
     table: SegmentProvider | None = field(default=None, repr=False)
     # The Python file that defines the model, as the user named it, if no package does.
     vf_model_file: str = field(default="", repr=False, compare=False)
+    # Set by `load`, unless the colors were chosen. A run has its own notice, which also covers its workers.
+    vf_color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -422,6 +425,8 @@ class Extractor:
     ) -> FeaturePipeline:
         """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply it."""
         sampler = self.sampler(source)
+        if self.vf_color_notice is not None:  # only tracks of video files have a color matrix
+            self.vf_color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
         fps = getattr(sampler.track, "fps", None)  # audio has none
         streams = self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams]
         return FeaturePipeline(

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
+from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.shape_inference import infer_shapes
@@ -56,13 +57,16 @@ class LoadArguments(NamedTuple):
 
     Attributes:
         feature: The feature's name, or its `CustomFeature`.
-        fingerprint: Of the settings, checkpoints and segment table at that time. Legacy pickles lack it.
+        fingerprint: Of the settings, checkpoints and segment table at that time. Legacy pickles lack it, and the
+            fields after it.
+        reports_colors: Whether the extractor has a `ColorNotice`.
         given_settings: The names of the settings that the caller or the recipe has chosen.
     """
 
     feature: str
     show_pred: bool
     fingerprint: str | None = None
+    reports_colors: bool = False
     recipe: str | None = None
     given_settings: Sequence[str] = ()
 
@@ -279,7 +283,9 @@ def _pickle_settings(extractor: Extractor, run: RunSettings, given: Iterable[str
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint, run.recipe, sorted(given)))
+    reports_colors = extractor.vf_color_notice is not None
+    arguments = (run.show_pred, fingerprint, reports_colors, run.recipe, sorted(given))  # see `LoadArguments`
+    return pickle.dumps((extractor.name, values, run.device, *arguments))
 
 
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
@@ -297,11 +303,14 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 
 def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
-    extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy: no fingerprint
+    extractor_name, values, device, *arguments = pickle.loads(pickled_settings)
+    loaded_with = LoadArguments(feature, *arguments)
+    show_pred = loaded_with.show_pred
+    color_notice = ColorNotice() if loaded_with.reports_colors else None
     by_name = {name: feature if name == feature else name for name in values}  # keeps a `CustomFeature`
     features = {name: registry.family(by_name[name]).Settings(**settings) for name, settings in values.items()}
     extractors = build_extractors(features, predict=show_pred, feature_by_name=by_name, device=device)
-    extractor = extractors[0].changed(name=extractor_name)
+    extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
     restore = partial(restore_extractor, feature, pickled_settings)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
     return extractor.with_loader(Loader(restore, load))

@@ -40,8 +40,10 @@ from ..settings.shared import is_set
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
+from .notices import warn_about_unused_prompts
 from .request import Request
 from .resume.known_videos import count_missing
+from .resume.mixed_settings import MixedSettingsNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
 from .resume.update_decision import Verb, decide_removals
@@ -171,6 +173,7 @@ class DryRun:
         self._run = request.run
         self._extractors, self._weights_errors = _build_extractors(request)
         check_distinct_folders(request, self._extractors)
+        warn_about_unused_prompts(request)
         self._names = list(request.features)
         self._features = list(map(request.get_feature, self._names))
         self._recipe = get_recipe_to_write(request, self._extractors)
@@ -179,6 +182,7 @@ class DryRun:
             match_labels_by_stem(self._extractors)
         self._request = request
         self._folder = PredictedFolder(self._extractors, self._run, self._features)
+        self._mixed_settings = MixedSettingsNotice(self._folder.decider)
 
     @property
     def has_outputs(self) -> bool:
@@ -201,6 +205,7 @@ class DryRun:
     def _plan_task(self, task: Task) -> Plan:
         """Combine the update decision with what the video's header says."""
         decision = self._folder.decider.decide(task)
+        self._mixed_settings.add(decision)
         plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
         settled = self._folder.decider.to_outcomes(decision)
         reasons, written, changes = {}, [], []

@@ -76,10 +76,9 @@ from ..storage.member_paths import get_holding_file
 from ..storage.write_guard import warn_if_named_like_a_file
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
-from .color_notice import ColorNotice
-from .dropped_tails import DroppedTails
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
+from .notices import RunNotices, warn_about_unused_prompts
 from .prune import check_can_prune, check_folders_have_videos, remove_outputs
 from .request import Request
 from .resume.known_videos import KnownVideos, count_missing, open_run_index
@@ -127,6 +126,7 @@ class Job:
             extractors = request.build_extractors()
         raise_on_interrupt()  # nothing has been written up to this point
         check_distinct_folders(request, extractors)
+        warn_about_unused_prompts(request)
         self._recipe = get_recipe_to_write(request, extractors) if self._run.writes_files else None
         self._new_folders = _list_missing_folders(self._run.output_path)
         if self._run.writes_files and self._run.output_path is not None:
@@ -236,11 +236,12 @@ class Job:
         storage = None if run.streams_list else self._decider.sink.storage
         claims = None if storage is None else storage.open_claims(run.claim_seconds)
         executor = choose_executor(self._config, self._processor, observer)
-        scheduler = Scheduler(self._decider, executor, claims, self._run_log, observer, write_error)
+        notices = RunNotices(self._request, self._decider, has_benchmark=self._recipe is not None)
+        scheduler = Scheduler(
+            self._decider, executor, claims, self._run_log, observer, write_error, on_decision=notices.add_decision
+        )
         packer = create_background_packer(self._decider.sink, self._decider.provenance.values(), run.claim_seconds)
         has_saved_settings = write_error is not None
-        tails = DroppedTails()
-        colors = ColorNotice(self._request)
         with ExitStack() as stack:
             if self.root is not None:
                 stack.callback(open_catalog(self.root).save)
@@ -255,8 +256,7 @@ class Job:
                     _print_features(outcome.features)
                 if packer is not None:
                     packer.add(outcome)
-                tails.add(outcome)
-                colors.add(outcome)
+                notices.add_outcome(outcome)
                 yield outcome
             if packer is not None:
                 packer.finish()
@@ -264,15 +264,14 @@ class Job:
             self._run_log.register_end(scheduler.num_ended)
         if self._has_new_members:
             self._register_run(replaces=True)  # now with the videos of its archives
-        if self._recipe is None:  # a recipe follows its benchmark
-            tails.warn()
         if run.prune:
             self._prune()
         self._write_benchmark_files()
+        is_alone = not run.shard and not scheduler.shares_folder
+        notices.finish(is_alone=is_alone)
         # Listing the outputs would be out of proportion for one video, or for a list of them in object storage.
-        # Nor should each of many jobs do it.
+        # Nor should each of many jobs do it: each would pay for all the others' videos.
         is_large_run = bool(self._folders) or (isinstance(self.root, Path) and (self.total or 0) > 1)
-        is_alone = not run.shard and not scheduler.shares_folder  # or each job would pay for all the others' videos
         if is_large_run and is_alone and self.root is not None and scheduler.has_local_videos:
             try:
                 index = open_run_index(run, self.features, trusts_folders=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
@@ -51,6 +51,7 @@ class Scheduler:
 
     Args:
         write_error: Why the output folder is read-only. It is raised for the first video that needs new arrays.
+        on_decision: Called before the extraction of a video starts, and for each other video that needed a decision.
     """
 
     def __init__(
@@ -61,6 +62,8 @@ class Scheduler:
         run_log: RunLog | None,
         observer: Observer,
         write_error: WriteError | None = None,
+        *,
+        on_decision: Callable[[Decision], object] = lambda _: None,
     ) -> None:
         self.has_local_videos = False
         self.num_ended = 0
@@ -68,6 +71,7 @@ class Scheduler:
         self._executor = executor
         self._observer = observer
         self._write_error = write_error
+        self._on_decision = on_decision
         self._updater = OutputUpdater(decider)
         self._log = OutcomeLog(decider, run_log, is_read_only=write_error is not None)
         self._claims = TaskClaims(claims, decider, self._log)
@@ -210,6 +214,7 @@ class Scheduler:
         elif decision is not first or decision.writes:
             outcomes = self._log.audit(task, self._decider.to_outcomes(decision))
         self._log_decision(decision)
+        self._on_decision(decision)
         if len(outcomes) == len(decision.actions):
             yield from self._report(decision.task, [outcomes[name] for name in decision.actions])
         else:

@@ -87,6 +87,11 @@ def iter_outputs(location: Location) -> Iterator[SavedOutput]:
     return _walk_outputs(OutputFolder(open_storage(location)))
 
 
+def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
+    """Return up to `count` outputs in a subfolder, without reading the sidecars of the others."""
+    return list(islice(_walk_outputs(OutputFolder(open_storage(root), subfolder, open_catalog(root))), count))
+
+
 def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
     """Yield lists with the outputs that may have one of `names`: first a quick guess, then all of them.
 

@@ -84,6 +84,11 @@ class KnownVideos:
             self._index = self._open_index()
         return self._index
 
+    @property
+    def is_listed(self) -> bool:
+        """Whether `index` takes no further I/O."""
+        return self._index is not None
+
     def _open_index(self) -> OutputIndex:
         try:
             return open_run_index(self._run, self._features, trusts_folders=not self._run.recursive)

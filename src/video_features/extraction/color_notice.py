@@ -1,0 +1,30 @@
+"""The one line with which a run or a loaded extractor reports that its colors are not those of other decoders."""
+
+from __future__ import annotations
+
+import logging
+
+from ..errors import escape_unprintable
+from ..messages import Hint, either, to_message
+
+log = logging.getLogger(__name__)
+
+
+class ColorNotice:
+    """Warns at the first video whose color tag is ignored. The video is intact, so this is none of its `warnings`."""
+
+    def __init__(self) -> None:
+        self._has_warned = False
+
+    def add(self, location: str, ignored_matrix: str) -> None:
+        """`ignored_matrix` is the video's tag, such as "bt709", or "" if the video is converted as it declares."""
+        if self._has_warned or not ignored_matrix:
+            return
+        self._has_warned = True
+        tag = ignored_matrix.upper().replace("BT", "BT.")
+        hint = either(
+            Hint("give {colors} to match FFmpeg and current OpenCV", colors="tagged"),
+            Hint("{colors} to keep this", colors="bt601"),
+        )
+        cause = f"{escape_unprintable(location)} is tagged {tag}, but read as BT.601 by default"
+        log.warning(to_message(cause, hints=[hint]))

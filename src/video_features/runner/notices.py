@@ -1,0 +1,98 @@
+"""What a run says once, because it does something that its user may not expect. No notice changes an outcome."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import is_dataclass
+
+from .._utils.logs import PACKAGE
+from ..errors import escape_unprintable, pluralize
+from ..extraction.color_notice import ColorNotice
+from ..messages import Hint, Message, either
+from ..results import Outcome
+from ..results.vectors import NON_EMBEDDING_FEATURES
+from ..settings import FeatureSettings
+from ..settings.parsing import get_setting_names
+from ..settings.recipes import list_recipes
+from ..storage.locations import display_location
+from .dropped_tails import DroppedTails
+from .request import Request
+from .resume.mixed_settings import MixedSettingsNotice
+from .resume.update_decision import Decision, UpdateDecider, Verb
+
+log = logging.getLogger(__name__)
+
+
+class RunNotices:
+    """Follows the decisions and the outcomes of a run.
+
+    Args:
+        has_benchmark: Whether the run writes the files of a benchmark, which prescribes how tails are treated.
+    """
+
+    def __init__(self, request: Request, decider: UpdateDecider, *, has_benchmark: bool) -> None:
+        self._run = request.run
+        self._has_benchmark = has_benchmark
+        self._tails = DroppedTails()
+        self._colors = ColorNotice()
+        self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
+        self._mixed_settings = MixedSettingsNotice(decider)
+        self._num_kept = 0
+        self._has_replaced = False
+
+    def add_decision(self, decision: Decision) -> None:
+        self._mixed_settings.add(decision)
+        for action in decision.actions.values():
+            had_outputs = action.match is not None or action.damage is not None
+            if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):
+                self._has_replaced = True
+
+    def add_outcome(self, outcome: Outcome) -> None:
+        self._tails.add(outcome)
+        if outcome.extractor_name in self._with_default_colors:
+            self._colors.add(outcome.location, outcome.ignored_color_matrix)
+        if outcome.status == "skipped":
+            self._num_kept += 1
+
+    def finish(self, *, is_alone: bool) -> None:
+        """Log what is known only after the last video. Unless the run `is_alone`, other jobs may replace outputs."""
+        if not self._has_benchmark:
+            self._tails.warn()
+        if is_alone:
+            self._mixed_settings.finish()
+        if self._run.overwrite and self._num_kept and not self._has_replaced and (is_alone or self._run.shard):
+            self._warn_about_kept_outputs()
+
+    def _warn_about_kept_outputs(self) -> None:
+        assert self._run.output_path is not None
+        folder = escape_unprintable(display_location(self._run.output_path))
+        hint = either(f"to recompute, delete the outputs from {folder}", "choose another output folder")
+        log.warning(
+            Message(
+                "{overwrite} replaces only outputs that do not match the run, so it kept {}",
+                pluralize(self._num_kept, "output"),
+                overwrite=True,
+                hints=[hint],
+            )
+        )
+
+
+def has_default_colors(request: Request, name: str) -> bool:
+    """Return whether an extractor's embeddings depend on colors that neither the user nor a benchmark has chosen."""
+    is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
+    is_benchmark = request.run.recipe in list_recipes()
+    return not is_given and not is_benchmark and request.get_feature(name) not in NON_EMBEDDING_FEATURES
+
+
+def warn_about_unused_prompts(request: Request) -> None:
+    if not request.run.show_pred and any(map(_has_prompts, request.features.values())):
+        hint = Hint("add {show_pred} to rank them for each time step", show_pred=True)
+        log.warning(Message("the prompts of {pred_texts} are not used, because predictions are off", hints=[hint]))
+
+
+def _has_prompts(settings: FeatureSettings) -> bool:
+    """A plug-in may have its own use for a setting of this name."""
+    if not getattr(settings, "pred_texts", None):
+        return False
+    built_in = (cls for cls in type(settings).__mro__ if cls.__module__.startswith(f"{PACKAGE}."))
+    return any(is_dataclass(cls) and "pred_texts" in get_setting_names(cls) for cls in built_in)

@@ -1,0 +1,158 @@
+"""Warns when a run puts outputs beside those that the same model has computed with other settings."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ..._utils.logs import log_and_ignore
+from ...errors import OutputError, escape_unprintable
+from ...messages import Hint, Message, either, to_message
+from ...outputs.file_names import get_model_folder
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.discovery import list_first_outputs
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import FileState, get_file_state
+from .conflicts import describe_settings_conflict
+from .known_videos import open_run_index
+from .update_decision import Decision, UpdateDecider, Verb
+
+log = logging.getLogger(__name__)
+
+MAX_SAMPLED_OUTPUTS = 8  # of a folder that the run has no other reason to list, as for URLs and arrays
+# These say where the content is in each video, or in which language, so they may well differ within a dataset.
+PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
+MATCH_HINT = Hint("run again with those settings and {overwrite}", overwrite=True)
+
+
+class _Comparison(NamedTuple):
+    """How the saved outputs of a model compare with a run. `example` describes one that has other settings."""
+
+    example: Message | None = None
+    num_same: int = 0
+    num_other: int = 0
+
+
+class MixedSettingsNotice:
+    """Warns once per run, unless most outputs of the model already have the run's settings.
+
+    The warning comes before the first new video is extracted. A run with `overwrite` may yet replace the other outputs,
+    so it warns at its end, if some are left. A run that only skips videos compares nothing.
+    """
+
+    def __init__(self, decider: UpdateDecider) -> None:
+        self._decider = decider
+        self._compared_names = set[str]()
+        self._overwritten_names: list[str] = []  # of the extractors that `finish` compares again
+        self._has_warned = False
+
+    def add(self, decision: Decision) -> None:
+        overwrites = self._decider.run.overwrite
+        for name, action in decision.actions.items():
+            if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
+                continue
+            is_repair = action.match is not None and not overwrites  # of an output that has the run's settings
+            if is_repair:
+                continue
+            self._compared_names.add(name)
+            example, num_same, num_other = self._compare(name)
+            if example is None or num_same > num_other:
+                continue
+            if overwrites:
+                self._overwritten_names.append(name)
+            else:
+                hint = either(MATCH_HINT, "choose another output folder")
+                self._warn(Message("adding {} mixes the {}", decision.task.location, example, hints=[hint]))
+
+    def finish(self) -> None:
+        for name in self._overwritten_names:
+            example = self._compare(name, is_at_end=True).example
+            if example is not None:
+                hint = either(MATCH_HINT, "repeat this run on the other videos")
+                self._warn(Message("this run has mixed the {}", example, hints=[hint]))
+                return
+
+    def _warn(self, message: Message) -> None:
+        self._has_warned = True
+        log.warning(message.map_text(escape_unprintable))
+
+    def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:
+        known, run = self._decider.known, self._decider.run
+        provenance = self._decider.provenance[name]
+        if known is None or run.output_path is None:
+            return _Comparison()
+        exempt = list(PER_VIDEO_SETTINGS)
+        if not run.show_pred:
+            exempt.append("pred_texts")  # they change no embedding
+        with log_and_ignore(OutputError, log, "Cannot compare the settings of %s with the saved ones", name):
+            if not known.is_listed:
+                sample = list_first_outputs(run.output_path, get_model_folder(provenance), MAX_SAMPLED_OUTPUTS)
+                index = OutputIndex(run.output_path, sample)
+            elif is_at_end:
+                index = open_run_index(run, [provenance.feature], trusts_folders=True)
+            else:
+                index = known.index
+            return _compare_outputs(index, name, provenance, exempt, only_existing=is_at_end)
+        return _Comparison()
+
+
+def _compare_outputs(
+    index: OutputIndex, name: str, provenance: Provenance, exempt: list[str], *, only_existing: bool
+) -> _Comparison:
+    """The outputs of one run share their kind, so this restores the metadata of one output per kind.
+
+    Args:
+        exempt: The settings that may differ.
+        only_existing: Take no example from a renamed or deleted video, whose outputs no run can replace.
+    """
+    outputs = index.listing.outputs
+    positions_by_kind = defaultdict[str, list[int]](list)
+    for position, output in enumerate(outputs):
+        if output.entry.kind_text:  # the reference tool saves no settings
+            positions_by_kind[output.entry.kind_text].append(position)
+    example = None
+    num_same = num_other = 0
+    for positions in sorted(positions_by_kind.values(), key=len, reverse=True):
+        entry = outputs[positions[0]].entry
+        if entry.kind.provenance.model_label != provenance.model_label or not entry.names_video:
+            continue
+        difference = _describe_difference(entry.to_metadata(), provenance, exempt)
+        if difference is None:
+            num_same += len(positions)
+            continue
+        num_other += len(positions)
+        if example is None:
+            candidates = (outputs[position] for position in positions)
+            first = next((one for one in candidates if not only_existing or not _is_gone(one)), None)
+            if first is not None:
+                cause = to_message(difference).cause
+                example = Message("{} features in {}: {} {}", name, index.name, first.name, cause)
+    return _Comparison(example, num_same, num_other)
+
+
+def _is_gone(output: SavedOutput) -> bool:
+    source = output.metadata.source
+    return source.is_local and get_file_state(source.path, source) is FileState.MISSING
+
+
+def _describe_difference(stored: OutputMetadata, run: Provenance, exempt: list[str]) -> str | None:
+    """Like `describe_settings_conflict`, but only for differences that make the values of two videos incomparable."""
+    if _has_segment_table(stored.provenance.settings) and _has_segment_table(run.settings):
+        exempt = [*exempt, "segments"]  # each table has the segments of its own videos
+    saved, current = _without_settings(stored.provenance, exempt), _without_settings(run, exempt)
+    if saved.is_approximation_of(current) and saved.get_compared_settings() == current.get_compared_settings():
+        return None  # `fast` hardly changes the values
+    return describe_settings_conflict(replace(stored, provenance=saved), current, SourceMetadata(stored.source.path))
+
+
+def _has_segment_table(settings: dict[str, Any]) -> bool:
+    return str(settings.get("segments")).startswith("table ")  # followed by its digest
+
+
+def _without_settings(provenance: Provenance, names: list[str]) -> Provenance:
+    """Also drops them from the settings of the feature that finds the segments, such as `speech.language`."""
+    settings = {key: value for key, value in provenance.settings.items() if key.rpartition(".")[2] not in names}
+    return replace(provenance, settings=settings)
