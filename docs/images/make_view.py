@@ -1,8 +1,8 @@
-"""Generate overview.png and view.png, the screenshots of the viewer, from the videos and model of the demo.
+"""Generate overview.png and view.png, the screenshots of the viewer, from the videos of the demo.
 
     python docs/images/make_view.py
 
-Needs the extras `demo` and `view`, playwright, and chromium on the PATH.
+Needs the extras `demo` and `dev`, and chromium on the PATH.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from PIL import Image
 from playwright.sync_api import sync_playwright
 
 from video_features import extract
-from video_features.cli.demo import MODEL
 from video_features.cli.demo.demo_videos import VIDEOS, packaged_video
 from video_features.viewer.serve import prepare_server
 
+MODEL = "tf_efficientnet_lite0"
 WIDTH, HEIGHT = 1120, 860
 HEADER = 56  # pixels, left out
 SECONDS = 4.9  # of the video that is shown
