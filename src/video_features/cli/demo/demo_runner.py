@@ -28,6 +28,7 @@ from .figure import draw_figure, is_demo_figure
 log = logging.getLogger(__name__)
 
 FPS = 4  # enough to find a moment of one second
+BATCH_SIZE = 4  # a first run is in PyTorch, where CLIP takes 1.6 times as long for single frames
 FIGURE_NAME = "demo.png"
 PROGRAM = "video-features"
 
@@ -67,7 +68,7 @@ def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearc
     """Download CLIP's weights, or else ResNet's, and return the search for that model with its unstarted run."""
 
     def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
-        return demo, extract(videos, demo.feature, model=demo.model, fps=FPS, output=output)
+        return demo, extract(videos, demo.feature, model=demo.model, fps=FPS, batch_size=BATCH_SIZE, output=output)
 
     try:
         return prepare(TEXT_SEARCH)
