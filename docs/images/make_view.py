@@ -13,7 +13,7 @@ import tempfile
 import threading
 from pathlib import Path
 
-from make import in_256_colors
+import numpy as np
 from PIL import Image
 from playwright.sync_api import sync_playwright
 
@@ -21,10 +21,11 @@ from video_features import extract
 from video_features.cli.demo.demo_videos import VIDEOS, packaged_video
 from video_features.viewer.serve import prepare_server
 
-MODEL = "tf_efficientnet_lite0"
+PROMPTS = ["a taxi", "a cyclist", "a parked bicycle", "a man in a suit", "a cartoon rabbit"]
 WIDTH, HEIGHT = 1120, 860
 HEADER = 56  # pixels, left out
 SECONDS = 4.9  # of the video that is shown
+BRIGHT = 60  # between the largest and the smallest of red, green and blue, from 0 to 255
 
 
 def main() -> None:
@@ -32,13 +33,13 @@ def main() -> None:
         paths = [shutil.copy(packaged_video(name), folder) for name in VIDEOS]
         os.chdir(folder)
         features = Path("features")
-        for outcome in extract(paths, "timm", model=MODEL, show_pred=True, output=features):
+        for outcome in extract(paths, "clip", fps=5, show_pred=True, pred_texts=PROMPTS, output=features):
             print(outcome.location, outcome.status)
         with prepare_server(features, port=0) as (address, server, listening):
             thread = threading.Thread(target=server.run, args=[[listening]])
             thread.start()
             save_screenshot("overview.png", address)
-            save_screenshot("view.png", f"{address}#/videos/{Path(paths[1]).name}?t={SECONDS}")
+            save_screenshot("view.png", f"{address}#/videos/{Path(paths[0]).name}?t={SECONDS}")
             server.should_exit = True
             thread.join()
 
@@ -69,6 +70,16 @@ def save_screenshot(
     with Image.open(path) as image:
         image = in_256_colors(image.convert("RGB"))
     image.save(path, optimize=True)
+
+
+def in_256_colors(image: Image.Image) -> Image.Image:
+    """Return the image with a palette: half of it for all colors, half for the bright ones, which are rarer."""
+    pixels = np.asarray(image).reshape(1, -1, 3)
+    is_bright = np.ptp(pixels, axis=2) > BRIGHT
+    parts = [Image.fromarray(part).quantize(128) for part in (pixels, pixels[is_bright][None])]
+    palette = Image.new("P", (1, 1))
+    palette.putpalette([value for part in parts for value in (part.getpalette() or [])[: 3 * 128]])
+    return image.quantize(palette=palette)
 
 
 if __name__ == "__main__":
