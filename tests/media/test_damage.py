@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from collections.abc import Sequence
 from contextlib import suppress
 from fractions import Fraction
 from itertools import pairwise
@@ -20,25 +21,48 @@ from video_features.media.timeline.segments import Segment
 
 PACKET = 188
 HEADERS = 3  # packets at the start of a file that describe it
+VIDEO_PID = 0x100  # FFmpeg's ID for the first stream
+FPS = 25
+DAMAGED_FRAMES = (13, 20, 44, 45, 57, 70)  # 44 and 45 are neighbors; 20 and 70 are keyframes
 # No B-frames: after packet loss, FFmpeg outputs reordered frames in a different order.
+# A low, constant quantizer gives every frame several packets.
 CODECS: dict[str, dict[str, Any]] = {
-    "h264": {"b_frames": 0},
-    "hevc": {"codec": "libx265", "options": {"x265-params": "log-level=none:keyint=10:min-keyint=10:bframes=0"}},
-    "mpeg2": {"codec": "mpeg2video"},
-    "mpeg4": {"codec": "mpeg4"},
+    "h264": {"options": {"x264-params": "qp=8:bframes=0:scenecut=0"}},
+    "hevc": {"codec": "libx265", "options": {"x265-params": "log-level=none:qp=8:keyint=10:min-keyint=10:bframes=0"}},
+    "mpeg2": {"codec": "mpeg2video", "options": {"qmin": "1", "qmax": "1"}},
+    "mpeg4": {"codec": "mpeg4", "options": {"qmin": "1", "qmax": "1"}},
 }
 
 
 def packets(path: Path, codec: str) -> list[bytes]:
     """Write a transport stream of a hundred noisy frames, and return its packets."""
-    data = written(path, **{"b_frames": None, **CODECS[codec]}).read_bytes()
+    data = written(path, b_frames=None, **CODECS[codec]).read_bytes()
     return [data[at : at + PACKET] for at in range(0, len(data), PACKET)]
 
 
-def lossy(path: Path, *, codec: str = "h264", every: int = 40, suffix: str = ".ts") -> Path:
-    """Write a transport stream that lost one packet in `every`, or copy it to another container."""
+def group_by_frame(found: list[bytes]) -> list[list[int]]:
+    """Return the indices of each frame's packets."""
+    frames: list[list[int]] = []
+    for index, packet in enumerate(found):
+        pid = int.from_bytes(packet[1:3], "big") & 0x1FFF
+        starts_frame = packet[1] & 0x40  # payload_unit_start_indicator
+        if pid == VIDEO_PID:
+            if starts_frame:
+                frames.append([])
+            frames[-1].append(index)
+    return frames
+
+
+def lossy(path: Path, *, codec: str = "h264", frames: Sequence[int] = DAMAGED_FRAMES, suffix: str = ".ts") -> Path:
+    """Write a transport stream in which these frames lost their last two packets, or copy it to another container.
+
+    Other losses may damage no frame: a packet can hold a table, a frame's header, or little more than padding.
+    """
     found = packets(path.with_suffix(".ts"), codec)
-    kept = b"".join(packet for k, packet in enumerate(found) if k < 20 or k % every)
+    packets_by_frame = group_by_frame(found)
+    assert all(len(packets_by_frame[frame]) > 2 for frame in frames), "each frame must keep its header"
+    lost_packets = {index for frame in frames for index in packets_by_frame[frame][-2:]}
+    kept = b"".join(packet for index, packet in enumerate(found) if index not in lost_packets)
     if suffix == ".ts":
         path.with_suffix(suffix).write_bytes(kept)
         return path.with_suffix(suffix)
@@ -76,7 +100,9 @@ def test_damaged_frames_are_kept_dropped_or_rejected(tmp_path: Path, codec: str,
     path = lossy(tmp_path / "a", codec=codec, suffix=suffix)
     expected = decoded(path)
     damaged = [seconds for seconds, is_damaged in expected if is_damaged]
-    assert 1 < len(damaged) < len(expected) / 2
+    assert len(damaged) == len(DAMAGED_FRAMES)
+    if codec != "hevc":  # FFmpeg's parser marks the packet before the incomplete one
+        assert damaged == [Fraction(frame, FPS) for frame in DAMAGED_FRAMES]
     place = f"the first at {float(damaged[0]):g} s"
 
     frames, warnings = read(path)
@@ -99,8 +125,9 @@ def test_damaged_frames_are_kept_dropped_or_rejected(tmp_path: Path, codec: str,
 
 @pytest.mark.parametrize("damaged", ["keep", "drop"])
 def test_low_rates_and_segments_match_a_full_decode(tmp_path: Path, damaged: str, installed_families: None) -> None:
-    path = lossy(tmp_path / "a", every=150, suffix=".mkv")
+    path = lossy(tmp_path / "a", frames=(21, 53), suffix=".mkv")  # 4 fps samples both
     whole, _ = read(path, damaged=damaged)
+    assert len(whole) == (98 if damaged == "drop" else 100)
     slow = load("colour", device="cpu", damaged=damaged, fps=4)
     for start, features in ((None, slow.extract(path)), (2, slow.extract(path, start_seconds=2, end_seconds=3))):
         assert len(features) == (16 if start is None else 4)
@@ -111,10 +138,9 @@ def test_low_rates_and_segments_match_a_full_decode(tmp_path: Path, damaged: str
 
 
 def test_segment_starting_on_a_damaged_frame_uses_the_previous_frame(tmp_path: Path) -> None:
-    path = lossy(tmp_path / "a", every=60, suffix=".mkv")
+    path = lossy(tmp_path / "a", suffix=".mkv")
     whole, _ = read(path, damaged="drop")
-    damaged = [seconds for seconds, is_damaged in decoded(path) if is_damaged]
-    for start in (damaged[0], damaged[-1]):
+    for start in (Fraction(DAMAGED_FRAMES[0], FPS), Fraction(DAMAGED_FRAMES[-1], FPS)):
         expected = [frame for frame in whole if frame.end_seconds > start]
         part, _ = read(path, Segment(start), damaged="drop")
         assert expected[0].seconds < start
@@ -124,9 +150,9 @@ def test_segment_starting_on_a_damaged_frame_uses_the_previous_frame(tmp_path: P
 
 
 def test_damage_outside_the_segment_is_ignored(tmp_path: Path) -> None:
-    path = lossy(tmp_path / "a", every=150)
-    damaged = [seconds for seconds, is_damaged in decoded(path) if is_damaged]
-    before = Segment(Fraction(0), damaged[0])
+    path = lossy(tmp_path / "a", frames=[44])
+    assert [seconds for seconds, is_damaged in decoded(path) if is_damaged] == [Fraction(44, FPS)]
+    before = Segment(Fraction(0), Fraction(44, FPS))
     with open_source(path, segment=before) as source:
         tracks = {source.frame_track(ReadOptions(damaged="fail"))}
         for _, sample in source.samples(tracks):

@@ -21,7 +21,7 @@ import PIL.Image
 import pytest
 from torch import Tensor, nn
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media_files import gray_frames, make_reproducible, tones, write_audio, write_video
 from video_features import Extractor, Features, MediaError, SettingsError
 from video_features.extraction import Stream
 from video_features.extraction.extractor import run_extractors
@@ -132,6 +132,7 @@ def written(
         video.codec_context.time_base = video.time_base = 1 / fps
         given = {} if b_frames is None else {"bf": str(b_frames)}
         video.codec_context.options = {"g": str(gop), **given, **(options or {})}
+        make_reproducible(video)
         packets: list[av.Packet] = []
         for k, rgb in enumerate(moving(COUNT)):
             frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(rgb), format="rgb24")

@@ -7,12 +7,26 @@ import zlib
 from collections.abc import Callable, Iterable
 from fractions import Fraction
 from pathlib import Path
+from typing import Any
 
 import av
 import numpy as np
 import numpy.typing as npt
 
 Pictures = Iterable[npt.NDArray[np.uint8]]
+
+
+def make_reproducible(stream: Any) -> None:
+    """Make an encoder write the same bytes for the same frames. Call this after setting the encoder's options.
+
+    The default number of threads follows the CPU affinity. With AVX-512, x264's rate control (mbtree) depends on
+    uninitialized memory, and so on what the process did before; `cpu-independent` selects its C code.
+    """
+    context = stream.codec_context
+    context.thread_count = 1
+    if context.name == "libx264":
+        parameters = [context.options.get("x264-params"), "cpu-independent=1"]
+        context.options["x264-params"] = ":".join(filter(None, parameters))
 
 
 def gray_frames(count: int, height: int = 48, width: int = 64) -> Pictures:
@@ -47,8 +61,8 @@ def write_video(
                 if b_frames:
                     stream.codec_context.options = {"bf": str(b_frames), "b-adapt": "0"}
                 stream.codec_context.time_base = 1 / fps
-                stream.codec_context.thread_count = 1  # the same file on every machine
                 stream.time_base = 1 / fps
+                make_reproducible(stream)
             frame = av.VideoFrame.from_ndarray(rgb, format="rgb24")
             frame.pts, frame.time_base = pts(k), 1 / fps
             container.mux(stream.encode(frame))
@@ -87,6 +101,7 @@ def write_audio(
         video = container.add_stream("libx264", rate=25) if frames else None
         if video is not None:
             video.width, video.height, video.pix_fmt = frames[0].width, frames[0].height, "yuv420p"
+            make_reproducible(video)
             for k, frame in enumerate(frames):
                 frame.pts, frame.time_base = picture_pts(k), Fraction(1, 25)
                 container.mux(video.encode(frame))
