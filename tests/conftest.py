@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 import tempfile
+import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -171,6 +172,14 @@ def unknown_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         return resolve(host, *arguments, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve_or_fail)
+
+
+@pytest.fixture
+def new_reader_threads(monkeypatch: pytest.MonkeyPatch) -> Callable[[], list[threading.Thread]]:
+    """List the reader threads that this test has left running. A stopped run waits for its thread even under load."""
+    monkeypatch.setattr("video_features.runner.engines.thread_executor.STOP_SECONDS", 60)
+    before = threading.enumerate()
+    return lambda: [thread for thread in threading.enumerate() if thread.name == "reader" and thread not in before]
 
 
 @pytest.fixture(scope="module")

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 import re
-import time
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from click.testing import CliRunner, Result
@@ -118,11 +119,12 @@ def test_one_video_needs_no_summary(video: Path, tmp_path: Path) -> None:
 
 
 def build_summary(*outcomes: Outcome, features: int = 1, elapsed: float = 1.0) -> str:
-    summary = RunCounter(len(outcomes), features, time.monotonic() - elapsed, None)
-    for outcome in outcomes:
-        summary.add(outcome)
-    summary.finish()
-    return "\n".join(summary.lines())
+    with mock.patch("video_features.runner.run_counter.time", SimpleNamespace(monotonic=lambda: elapsed)):
+        summary = RunCounter(len(outcomes), features, 0.0, None)
+        for outcome in outcomes:
+            summary.add(outcome)
+        summary.finish()
+        return "\n".join(summary.lines())
 
 
 def test_summary_reports_duration_and_speed() -> None:

@@ -204,7 +204,9 @@ def test_decoding_runs_ahead_of_the_model_by_a_bounded_amount(
     assert 3 <= ahead[-1] < 200, "several frames, but not all, must be read before the first pass ends"
 
 
-def test_interrupted_run_leaves_no_work_in_flight(tmp_path: Path, recorder: Recorder) -> None:
+def test_interrupted_run_leaves_no_work_in_flight(
+    tmp_path: Path, recorder: Recorder, new_reader_threads: Callable[[], list[threading.Thread]]
+) -> None:
     def interrupted(batch: Tensor) -> None:
         entered.set()
 
@@ -214,7 +216,7 @@ def test_interrupted_run_leaves_no_work_in_flight(tmp_path: Path, recorder: Reco
     next(outcomes)
     outcomes.close()  # type: ignore[attr-defined]
     assert entered.is_set()
-    assert not [thread for thread in threading.enumerate() if thread.name == "reader"]
+    assert not new_reader_threads()
     assert not list((tmp_path / "out").rglob("*.tmp*"))
 
 

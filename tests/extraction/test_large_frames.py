@@ -170,7 +170,12 @@ def test_what_was_counted_is_released(change: Callable[..., None], frames: Any) 
 
 
 @pytest.mark.parametrize("limit", [None, "2MB"])
-def test_run_stops_while_repeating_one_frame(change: Callable[..., None], tmp_path: Path, limit: str | None) -> None:
+def test_run_stops_while_repeating_one_frame(
+    change: Callable[..., None],
+    tmp_path: Path,
+    limit: str | None,
+    new_reader_threads: Callable[[], list[threading.Thread]],
+) -> None:
     long = write_video(tmp_path / "long.mp4", gray_frames(2, HEIGHT, WIDTH), pts=lambda k: 25 * 1000 * k)
     begun, pushed = threading.Event(), 0
 
@@ -185,7 +190,7 @@ def test_run_stops_while_repeating_one_frame(change: Callable[..., None], tmp_pa
     threading.Thread(target=lambda: begun.wait(TIMEOUT_SECONDS) and press_ctrl_c()).start()
     with pytest.raises(KeyboardInterrupt):
         list(extract(long, "colour", fps=100, device="cpu", memory_limit=limit))
-    assert not [thread for thread in threading.enumerate() if thread.name == "reader"]
+    assert not new_reader_threads()
     assert pushed < 100 * 1000 / 2, "it stopped before it was done"
 
 

@@ -6,10 +6,9 @@ import io
 import logging
 import re
 import socket
-import time
 from collections.abc import Callable, Iterator
-from email.utils import formatdate
 from pathlib import Path
+from unittest import mock
 
 import fsspec
 import pytest
@@ -154,15 +153,15 @@ def test_transient_errors_are_retried(video: bytes) -> None:
         assert brightness(f"{url}/a.mp4") == list(range(12))
 
 
-IN_40_SECONDS = {"seconds": lambda: "40", "a date": lambda: formatdate(time.time() + 40, usegmt=True)}
+SERVER_DATE = "Wed, 01 May 2024 12:00:00 GMT"
+IN_40_SECONDS = {"seconds": "40", "a date": "Wed, 01 May 2024 12:00:40 GMT"}
 
 
 def busy_at_first(status: int, retry_after: str, clock: Clock, video: bytes) -> Answer:
     """Refuse every request for 40 s."""
 
     def answer(request: Request) -> None:
-        # A date has no fractions of a second.
-        request.send(status, Retry_After=retry_after) if clock.waited < 39 else request.send_part(video)
+        request.send(status, Retry_After=retry_after) if clock.waited < 40 else request.send_part(video)
 
     return answer
 
@@ -175,7 +174,7 @@ def busy_in_the_middle(status: int, retry_after: str, clock: Clock, video: bytes
 
     def answer(request: Request) -> None:
         nonlocal has_begun
-        if has_begun and clock.waited < 39:
+        if has_begun and clock.waited < 40:
             request.send(status, Retry_After=retry_after)
         else:
             has_begun = has_begun or request.headers.get("Range", "").startswith("bytes=0-")
@@ -191,13 +190,16 @@ def test_retry_after_is_honored(
     status: int, form: str, busy: Callable[..., Answer], video: bytes, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
-    with serving(busy(status, IN_40_SECONDS[form](), clock, video)) as (url, _):
+    with (
+        mock.patch.object(Request, "date_time_string", return_value=SERVER_DATE),
+        serving(busy(status, IN_40_SECONDS[form], clock, video)) as (url, _),
+    ):
         assert brightness(f"{url}/a.mp4") == list(range(12))
-        assert 39 <= clock.waited <= 53, "up to 5 s for the size, and 40 s with a fifth more"
+        assert 40 <= clock.waited <= 53, "up to 5 s for the size, and 40 s with a fifth more"
         (line,) = caplog.messages
         host = url.removeprefix("http://")
         assert line.startswith(f"{host}: the server returned {status} ")
-        assert line.endswith(("; retrying in 39 s", "; retrying in 40 s"))
+        assert line.endswith("; retrying in 40 s")
 
 
 @pytest.mark.parametrize("status", [429, 503])

@@ -239,7 +239,7 @@ def until_taken(claims: ClaimManager, sidecar: Path) -> Claim:
 def test_stale_claim_of_another_host_is_taken_over_and_cleaned_up(tmp_path: Path) -> None:
     sidecar = tmp_path / "f" / "a_f.json"
     sidecar.parent.mkdir()
-    theirs = ClaimManager(tmp_path, 0.6)
+    theirs = ClaimManager(tmp_path, 60)
     claim = theirs.claim([sidecar])
     assert claim is not None
     claimed, lease = claim_path(tmp_path, sidecar).read_text(), lease_path(tmp_path, sidecar)
@@ -253,8 +253,10 @@ def test_stale_claim_of_another_host_is_taken_over_and_cleaned_up(tmp_path: Path
     leftover, others = temporary_path(sidecar), temporary_path(sidecar.with_name("b_f.json"))
     leftover.touch()
     others.touch()
-    ours = ClaimManager(tmp_path, 0.6)
+    ours = ClaimManager(tmp_path, 60)
     assert ours.claim([sidecar]) is None, "the other process may be alive"
+    long_ago = lease.stat().st_mtime - 120
+    os.utime(lease, (long_ago, long_ago))
     until_taken(ours, sidecar).release()
     assert not leftover.exists() and others.exists()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 import weakref
 from collections.abc import Callable
 from functools import partial
@@ -19,6 +18,28 @@ from video_features.runtimes.cuda_graphs import MAX_GRAPHS, CudaGraphRunner, cap
 BATCH = [torch.arange(6.0).reshape(2, 3), torch.ones(2)]
 
 
+class Clock:
+    """A fake `time` module, so that the duration of a pass does not depend on the machine's load."""
+
+    def __init__(self) -> None:
+        self._seconds = 0.0
+
+    def perf_counter(self) -> float:
+        self._seconds += 1e-6  # as on a real clock, no duration is zero
+        return self._seconds
+
+    def sleep(self, seconds: float) -> None:
+        self._seconds += seconds
+
+
+CLOCK = Clock()
+
+
+@pytest.fixture(autouse=True)
+def fake_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.runtimes.cuda_graphs.time", CLOCK)
+
+
 class Device:
     """Computes a pass after it was launched: `synchronize` waits for it."""
 
@@ -30,12 +51,12 @@ class Device:
 
     def model(self, batch: Any) -> Any:
         self.passes += 1
-        time.sleep(self.seconds[0])
+        CLOCK.sleep(self.seconds[0])
         self.waiting += self.seconds[1]
         return batch[0] * 2 + batch[1][:, None], None
 
     def synchronize(self) -> None:
-        time.sleep(self.waiting)
+        CLOCK.sleep(self.waiting)
         self.waiting = 0.0
 
     def capture(self, function: Callable[[Any], Any], batch: Any) -> Callable[[Any], Any]:

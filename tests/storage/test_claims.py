@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -56,18 +57,20 @@ def test_legacy_claim_is_taken_over(tmp_path: Path) -> None:
         assert claim is not None and read_claim_holder(tmp_path, sidecar) is not None
 
 
-def test_briefly_empty_claim_is_not_taken_over(tmp_path: Path) -> None:
+def test_briefly_empty_claim_is_not_taken_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Mock(wraps=time)
+    monkeypatch.setattr("video_features.storage.claims.time", clock)
     sidecar = tmp_path / "f" / "a_f.json"
     path = claim_path(tmp_path, sidecar)
     path.parent.mkdir(parents=True)
-    ours = ClaimManager(tmp_path, 0.3)
-    for _ in range(2):  # each time, another process is about to write its name
+    ours = ClaimManager(tmp_path, 60)
+    for seconds in (0, 61):  # each time, another process is about to write its name
+        clock.monotonic.return_value = seconds
         path.touch()
         assert ours.claim([sidecar]) is None
         path.unlink()
-        with ClaimManager(tmp_path, 0.3).claim([sidecar]):  # type: ignore[union-attr]
+        with ClaimManager(tmp_path, 60).claim([sidecar]):  # type: ignore[union-attr]
             assert ours.claim([sidecar]) is None
-        time.sleep(0.3)
 
 
 @pytest.mark.parametrize("has_links", [True, False])
@@ -96,12 +99,12 @@ def test_claims_are_mutually_exclusive(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @skip_on_windows("Windows cannot delete the lease of a live process")
-def test_process_that_has_lost_its_lease_takes_a_new_one(tmp_path: Path) -> None:
-    ours, others = ClaimManager(tmp_path, 0.3), ClaimManager(tmp_path, 0.3)
+def test_process_that_has_lost_its_lease_takes_a_new_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ours, others = ClaimManager(tmp_path, 60), ClaimManager(tmp_path, 60)
     first, second = (tmp_path / "f" / f"{name}_f.json" for name in "ab")
     assert ours.claim([first]) is not None
     lease_path(tmp_path, first).unlink()  # as if this process had been suspended, and another had counted it as ended
-    time.sleep(0.5)
+    monkeypatch.setattr("video_features.storage.leases.time", SimpleNamespace(time=lambda: time.time() + 61))
     claim = ours.claim([second])
     assert claim is not None and others.claim([second]) is None
     claim.release()

@@ -19,6 +19,7 @@ import pytest
 from support.packed_datasets import check, extracted, videos
 from support.platforms import IS_WINDOWS, is_allowed_name, press_ctrl_c
 from support.s3_server import delayed, objects, put_all, s3
+from support.waiting import wait_until
 from video_features import OutputError, iter_features
 from video_features.storage import Storage, open_storage, temporary_download
 from video_features.storage.concurrency import map_concurrently
@@ -67,6 +68,7 @@ def test_file_lock_is_mutually_exclusive(has_locks: bool, tmp_path: Path, monkey
             with file_lock(tmp_path / "a.lock", on_wait=lambda: waited.append(1)):
                 inside[0] += 1
                 most[0] = max(most[0], inside[0])
+                wait_until(lambda: waited or most[0] > 1)  # the first holder stays until another thread has tried
                 threading.Event().wait(0.002)
                 inside[0] -= 1
 
@@ -138,8 +140,13 @@ def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None
 
 def test_interrupt_does_not_wait_for_hung_calls() -> None:
     answers = threading.Event()
-    results = map_concurrently(lambda number: number or answers.wait(60), range(3), 2)
-    threading.Timer(0.1, press_ctrl_c).start()
+
+    def hang_at_first(number: int) -> None:
+        if number == 0:
+            threading.Timer(0.1, press_ctrl_c).start()  # not sooner: outside `next`, Ctrl-C would end pytest
+            answers.wait(60)
+
+    results = map_concurrently(hang_at_first, range(3), 2)
     with pytest.raises(KeyboardInterrupt):
         next(results)
     assert not answers.is_set()
