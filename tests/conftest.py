@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import random
 import re
 import signal
 import socket
@@ -18,6 +19,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import hypothesis
+import numpy as np
 import pytest
 import torch
 from filelock import FileLock
@@ -29,6 +32,9 @@ from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
 from support.x86_colors import convert_as_on_x86
 from video_features import Extractor, load
 from video_features._utils import process
+from video_features._utils.log_once import log_once
+from video_features._utils.plugins import warn_shadowed_builtin
+from video_features.analysis.search import queries
 from video_features.cli import extract as extract_command
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
@@ -36,7 +42,10 @@ from video_features.extraction import WithHead
 from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
+from video_features.outputs.readers import index, output_folder
 from video_features.runtimes import devices, thread_pools
+from video_features.storage.http import retries
+from video_features.weights import hub_download
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
@@ -55,6 +64,12 @@ LONGEST = (
     "test_resnet3d.py",
     "test_clips.py",
 )
+
+# No new random examples in each run, and no time limits. `--hypothesis-profile default` tries new examples.
+hypothesis.settings.register_profile(
+    "reproducible", derandomize=True, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("reproducible")
 
 
 def unit_of_work(nodeid: str) -> tuple[int, str]:
@@ -209,6 +224,36 @@ def user_process() -> Iterator[None]:
         process._owner_pid = None
         gc.collect()
         gc.freeze()  # a worker unfreezes the libraries' objects, and each later collection would take a second
+
+
+@pytest.fixture(autouse=True)
+def seeded_generators() -> None:
+    """Give a test the same random numbers, whichever tests ran before it."""
+    random.seed(0)
+    np.random.seed(0)
+    torch.default_generator.manual_seed(0)
+
+
+@pytest.fixture(autouse=True)
+def no_logged_warnings() -> None:
+    """Forget the warnings that a process logs only once."""
+    for warn in (log_once, warn_shadowed_builtin, devices._warn_once, index._warn_once):
+        warn.cache_clear()
+    output_folder._warned_folders.clear()
+
+
+@pytest.fixture(autouse=True)
+def no_failed_hosts() -> None:
+    """Forget which servers were unreachable or busy: another test's server may get the same port."""
+    for hosts in (hub_download._unreachable_until, retries._refused_since, retries._rate_limited_until):
+        hosts.clear()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def no_query_models() -> None:
+    """Unload the models of earlier searches: another test file may have patched a family of the same name."""
+    for load_model in (queries._get_unloaded_extractor, queries._get_loaded_extractor, queries._text_encoder):
+        load_model.cache_clear()
 
 
 @pytest.fixture(autouse=True)

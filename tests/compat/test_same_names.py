@@ -12,7 +12,6 @@ import pytest
 from plugins import colour
 from support.media_files import gray_frames, write_video
 from video_features import SettingsError, extract, iter_features, load_features
-from video_features._utils.plugins import warn_shadowed_builtin
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats
 from video_features.settings.recipes import find_recipe, recipe
@@ -49,7 +48,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     (tmp_path / "site" / "own_family.py").write_text(Path(colour.__file__).read_text().replace("colour", "slowfast"))
     (tmp_path / "site" / "mmaudio.yaml").write_text("feature: slowfast\nabout: ours\n")
     monkeypatch.syspath_prepend(tmp_path / "site")
-    found_before = registry._modules, formats._get_format_modules, recipe._recipe_paths, warn_shadowed_builtin
+    found_before = registry._modules, formats._get_format_modules, recipe._recipe_paths
     for found in found_before:
         found.cache_clear()
     yield

@@ -14,6 +14,7 @@ from PIL import Image, ImageDraw, ImageFont
 
 import video_features
 from plugins import colour
+from support.media_files import make_reproducible
 from video_features import Features
 
 SUGGESTED = 0.04
@@ -30,6 +31,7 @@ def encode(path: Path, images: Iterable[Any], pix_fmt: str = "yuv420p", times: I
     with av.open(str(path), "w") as container:
         options = {"crf": "28", "preset": "veryfast", "x264-params": f"keyint={FPS}:scenecut=0"}
         stream: Any = container.add_stream("libx264", rate=FPS, options=options)
+        make_reproducible(stream)
         for pts, image in zip(times or itertools.count(), images, strict=False):
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             frame.pts = pts

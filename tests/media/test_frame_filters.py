@@ -16,6 +16,7 @@ from av.filter import Graph
 from test_video import MATRICES, with_matrix
 
 from support.ffmpeg_cli import needs_ffmpeg
+from support.media_files import make_reproducible
 from video_features import MediaError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.media_file import MediaFile
@@ -52,6 +53,7 @@ def write(
         stream.bit_rate = 2_000_000
         if codec == "libx264":
             stream.codec_context.options = {"x264opts": "bff=1"}  # marks the frames as interlaced, bottom field first
+        make_reproducible(stream)
         for k, image in enumerate(fields(count, size[1], size[0])):
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             frame.pts, frame.time_base = k, Fraction(1, FPS)

@@ -25,7 +25,6 @@ from plugins import colour
 from support.media_files import write_video
 from support.servers import serving
 from video_features import Features, MediaError, SettingsError
-from video_features._utils.log_once import log_once
 from video_features.extraction.sampling.keyframe_sampler import KeyframeSelector
 from video_features.media import Frame, open_source
 from video_features.media.seeking.packet_index import PacketIndex
@@ -97,7 +96,6 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 @pytest.fixture
 def fallbacks(caplog: pytest.LogCaptureFixture) -> Callable[[], list[str]]:
     """Returns what has been logged about decoding more than keyframes."""
-    log_once.cache_clear()
     return lambda: [message for message in caplog.messages if "keyframes: " in message]
 
 

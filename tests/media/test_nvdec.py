@@ -30,11 +30,6 @@ from video_features.runtimes.devices import CPU, Device
 GPU = 3
 
 
-@pytest.fixture(autouse=True)
-def as_in_a_new_run() -> None:
-    nvdec.log_once.cache_clear()
-
-
 @pytest.fixture
 def gpu(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
     """Call it to plug in a GPU. Returns the codecs of the streams that it has decoded."""

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from support.archives import write_archive
-from support.media_files import tones, write_audio
+from support.media_files import make_reproducible, tones, write_audio
 from support.numbered_frames import numbered, read_index
 from video_features import MediaError, Video, open_video
 
@@ -32,6 +32,7 @@ def encode(path, durations, *, gop=12, b_frames=2, lost_packets=0):
     with av.open(str(path), "w") as container:
         options = {**options, "g": str(gop), "bf": str(b_frames)}
         stream = container.add_stream(codec, rate=25, width=64, height=32, options=options)
+        make_reproducible(stream)
         packets = []
         for rgb, pts in zip(numbered(len(durations)), np.cumsum([0, *durations[:-1]]), strict=True):
             frame = av.VideoFrame.from_ndarray(rgb, format="rgb24")

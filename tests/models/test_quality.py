@@ -29,7 +29,7 @@ def measure(source: Frames | Path, fps: float = 5, **range: float) -> dict[str, 
 
 def encode(frames: Frames, path: Path, fps: int = 5, options: str = "-c:v libx264 -preset veryfast -crf 23") -> Path:
     source = f"-f rawvideo -pix_fmt rgb24 -s {frames.shape[2]}x{frames.shape[1]} -r {fps} -i -"
-    ffmpeg(source, options, "-pix_fmt yuv420p", path, stdin=frames.tobytes())
+    ffmpeg(source, options, "-pix_fmt yuv420p -x264opts cpu-independent=1", path, stdin=frames.tobytes())
     return path
 
 

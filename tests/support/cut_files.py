@@ -14,7 +14,7 @@ from support.ffmpeg_cli import ffmpeg
 from support.numbered_frames import BITS, numbered, read_index
 from video_features import SegmentRow, cut
 
-H264 = "-c:v libx264 -pix_fmt yuv420p -preset veryfast -threads 1"
+H264 = "-c:v libx264 -pix_fmt yuv420p -preset veryfast -threads 1 -x264opts cpu-independent=1"  # see make_reproducible
 
 
 def write_numbered(path: Path, count: int = 100, rate: object = 25, options: str = f"{H264} -g 20") -> Path:

@@ -166,7 +166,6 @@ def serving_hub(hub: Hub, cache: Path) -> Iterator[Hub]:
         serving(hub.send_file) as (hub.cdn, _),
         pytest.MonkeyPatch.context() as patch,
     ):
-        patch.setattr("video_features.weights.hub_download._unreachable_until", {})  # a port may be reused
         patch.setenv("HF_ENDPOINT", address)
         patch.setenv("HF_HUB_CACHE", str(cache))
         patch.setattr("huggingface_hub.utils._http._WARNED_TOPICS", set(), raising=False)

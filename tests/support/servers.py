@@ -96,8 +96,6 @@ class Clock:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.waited = 0.0
         monkeypatch.setattr(retries, "time", self)
-        for known in ("_refused_since", "_rate_limited_until"):  # by the clock of an earlier test
-            monkeypatch.setattr(retries, known, {})
 
     def monotonic(self) -> float:
         return self.waited

@@ -141,7 +141,6 @@ def test_hub_is_waited_for_only_if_a_needed_file_is_missing(
         (repository / name).parent.mkdir(parents=True, exist_ok=True)
         (repository / name).write_text(text)
     monkeypatch.setattr(constants, "ENDPOINT", "https://localhost")
-    monkeypatch.setattr(hub_download, "_unreachable_until", {})
 
     def fail(number: int) -> None:
         raise socket.gaierror(socket.EAI_AGAIN, "no answer")
