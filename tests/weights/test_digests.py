@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from support.platforms import IS_WINDOWS
 from video_features import WeightsError
 from video_features.cli.weights import weights
 from video_features.models import registry
+from video_features.storage.file_versions import FINE_TICK_NS
 from video_features.weights import Weights, digests
 from video_features.weights.digests import Digests, get_file_digests
 from video_features.weights.resolve import fetch_weights, resolve_weights, verify_weights
@@ -43,6 +45,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     path = tmp_path / "torch" / "hub" / "checkpoints" / "net.pth"
     path.parent.mkdir(parents=True)
     path.write_bytes(CONTENT)
+    time.sleep(FINE_TICK_NS / 1e9)  # an edit within the same tick of the kernel's clock would keep the ctime
     _watched[str(path)] = 0
     yield path
     _watched.clear()
