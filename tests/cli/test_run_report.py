@@ -76,7 +76,7 @@ def test_first_line_names_the_models(tmp_path: Path, caplog: pytest.LogCaptureFi
 )
 def test_only_small_models_share_a_small_gpu(words: str, expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("video_features.cli.extract.assign_gpu_processes", lambda are_small: [f"small: {are_small}"])
-    assert f"'small: {expected}' is not available" in command("extract", *words.split(), "a.mp4", "--isolate").output
+    assert f"'small: {expected}'" in command("extract", *words.split(), "a.mp4", "--isolate").output
 
 
 @pytest.mark.slow

@@ -494,7 +494,7 @@ def test_plan_reports_one_flow_field_fewer_than_frames(
 def test_one_frame_has_no_flow(quick_raft: Callable[..., Extractor]) -> None:
     with pytest.raises(MediaError, match=r"too short for raft: 1 frame, and one embedding needs at least 2 frames$"):
         quick_raft().extract(moving_pattern(1), source_fps=25)
-    for name, value in (("extraction_fps", 3), ("extraction_total", 1)):
+    for name, value in (("fps", 3), ("extraction_total", 1)):
         with pytest.raises(
             MediaError, match=f"one embedding needs at least 2 frames at .* fps; a higher {name} selects"
         ):

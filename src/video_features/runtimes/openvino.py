@@ -244,7 +244,8 @@ class OpenVinoRuntime:
     def _convert_once(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert the model, or take the conversion of another process that has started first."""
         with self._cache.lock_conversion(shape, self._spec.model):
-            return self._load(shape) or self._convert(shape, method, batch, leaves)
+            compiled = self._load(shape) if self._cache.contains(shape) else None
+            return compiled or self._convert(shape, method, batch, leaves)
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""
