@@ -605,6 +605,11 @@ def embed_text(
     (extractor,) = _create_request([feature], settings).build_extractors()
     if isinstance(feature, Extractor):  # building has checked the keywords and the checkpoint
         extractor = feature
+        if getattr(extractor.settings, "pool", None) == "tokens":
+            raise SettingsError(
+                f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",
+                hints=['for the tokens of a text, pass the name and the model instead, with pool="tokens"'],
+            )
     guard = WriteGuard(checkpoint_inputs(extractor))
     if output is not None:
         guard.check(output)  # before the model is loaded

@@ -84,8 +84,10 @@ def test_second_demo_ignores_other_videos_and_suggests_commands_that_work(joined
     first = run_demo("out")
     (tmp_path / "videos").mkdir()
     shutil.copy(joined, "videos/a_copy.mp4")
-    other = write_video(tmp_path / "other.mp4", read_frames(joined, 50)[::-1])
-    assert extract(other, "timm", model=LITE0, fps=demo_runner.FPS, output="out").run(progress=False).done == 1
+    (tmp_path / "other").mkdir()
+    namesake = write_video(tmp_path / "other" / "joined.mp4", read_frames(joined, 50)[::-1])
+    settings = {"model": LITE0, "fps": demo_runner.FPS, "layout": "mirror", "input_root": tmp_path}
+    assert extract(namesake, "timm", output="out", **settings).run(progress=False).done == 1
     second = run_demo("out")
     assert second.exit_code == 0, second.output
     assert parse_hits(second.stdout) == parse_hits(first.stdout)

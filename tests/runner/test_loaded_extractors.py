@@ -174,6 +174,26 @@ def test_the_recipe_is_kept_with_its_overrides(video: Path) -> None:
     assert extract(video, recipe="recipe.yaml", frame_step=4, output="out").run(progress=False).skipped == 1
 
 
+def test_the_recipe_is_found_from_another_working_directory(video: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("recipe.yaml").write_text("feature: colour\non_extraction: pickle\n")
+    extractor = load("colour", recipe="recipe.yaml")
+    Path("elsewhere").mkdir()
+    monkeypatch.chdir("elsewhere")
+    Path("recipe.yaml").write_text("feature: colour\non_extraction: pt\n")
+    assert extract(video, extractor, output="out").run(progress=False).done == 1
+    assert list(Path("out").rglob("*.pkl"))
+
+
+def test_the_same_segment_table_may_be_repeated(video: Path) -> None:
+    for name in ("a.csv", "b.csv"):
+        Path(name).write_text("path,start_seconds,end_seconds\na.mp4,0,0.2\n")
+    extractor = load("colour", segments="a.csv")
+    (outcome,) = extract(video, extractor, segments="a.csv")
+    assert len(outcome.features) == 5  # 0.2 s at 25 fps
+    with pytest.raises(SettingsError, match="cannot be applied to colour"):
+        extract(video, extractor, segments="b.csv")
+
+
 def test_texts_are_embedded_by_one_text_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
     loads = []
 

@@ -145,7 +145,8 @@ def test_video_with_other_settings(
         settings["source_fps"] = 25
     assert run(caplog, "a.mp4", frame_step=2, format=format) == []
     (warning,) = run(caplog, added, **settings)
-    assert "mixes the pixels features in out: a was extracted with other settings (frame_step was 2 and" in warning
+    assert "mixes the pixels features in out: the output 'a' was extracted with other settings" in warning
+    assert "frame_step was 2 and" in warning
     assert run(caplog, added, **settings) == []  # adds nothing
     assert run(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
     assert run(caplog, "d.mp4", frame_step=2, format=format) == []
@@ -162,7 +163,7 @@ def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture
 def test_overwrite_of_some_videos(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
     run(caplog, videos, frame_step=2)
     (warning,) = run(caplog, videos[:2], overwrite=True)
-    assert "this run has mixed the pixels features in out: d was extracted with other settings" in warning
+    assert "this run has mixed the pixels features in out: the output 'd' was extracted with" in warning
     assert run(caplog, "a.mp4") == []  # it has the settings of most outputs
     assert run(caplog, videos, overwrite=True) == []  # as the hint says
 

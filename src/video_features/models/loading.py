@@ -33,6 +33,7 @@ from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
+from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import Group, get_shared, list_settings
 from ..settings.visual_settings import VisualSettings
 from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
@@ -284,7 +285,8 @@ def _pickle_settings(extractor: Extractor, run: RunSettings, given: Iterable[str
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
     reports_colors = extractor.vf_color_notice is not None
-    arguments = (run.show_pred, fingerprint, reports_colors, run.recipe, sorted(given))  # see `LoadArguments`
+    recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
+    arguments = (run.show_pred, fingerprint, reports_colors, recipe, sorted(given))  # see `LoadArguments`
     return pickle.dumps((extractor.name, values, run.device, *arguments))
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
@@ -20,6 +21,7 @@ from ..settings import FeatureSettings
 from ..settings.parsing import coerce, get_model_name, get_setting_names
 from ..settings.usual_names import PYTHON_ADVICE, unknown_setting_message
 from ..settings.validation import get_type_hints
+from ..storage.locations import absolute_path
 
 
 @dataclass(frozen=True)
@@ -50,6 +52,8 @@ class LoadedExtractor:
             if setting.partition(".")[0] == "weights":  # the same path may be another file by now
                 raise _conflict_error(name, Setting(setting))
             parsed = coerce(Setting(setting), value, get_type_hints(cls)[setting])
+            if setting == "segments" and _is_same_file(parsed, getattr(self.settings, setting)):
+                continue  # `load` has made the path absolute
             if parsed not in (getattr(self.settings, setting), getattr(self.extractor.settings, setting)):
                 others = [Hint("give {}", Setting(f"{other}.{setting}", parsed)) for other in unloaded[:1]]
                 raise _conflict_error(name, Setting(setting, parsed), *others)
@@ -97,6 +101,10 @@ def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, L
         loaded[name] = LoadedExtractor(item, arguments)
         named.append(name)
     return named, loaded
+
+
+def _is_same_file(given: str | None, loaded: str | None) -> bool:
+    return given is not None and str(absolute_path(Path(given).expanduser())) == loaded
 
 
 def _has_name(model: object) -> bool:

@@ -9,12 +9,13 @@ from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
 from ..extraction.color_notice import ColorNotice
 from ..messages import Hint, Message, either
+from ..outputs.file_names import get_model_folder
 from ..results import Outcome
 from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..settings import FeatureSettings
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
-from ..storage.locations import display_location
+from ..storage.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.mixed_settings import MixedSettingsNotice
@@ -32,6 +33,7 @@ class RunNotices:
 
     def __init__(self, request: Request, decider: UpdateDecider, *, has_benchmark: bool) -> None:
         self._run = request.run
+        self._provenance = decider.provenance
         self._has_benchmark = has_benchmark
         self._tails = DroppedTails()
         self._colors = ColorNotice()
@@ -65,8 +67,9 @@ class RunNotices:
 
     def _warn_about_kept_outputs(self) -> None:
         assert self._run.output_path is not None
-        folder = escape_unprintable(display_location(self._run.output_path))
-        hint = either(f"to recompute, delete the outputs from {folder}", "choose another output folder")
+        folders = [join_location(self._run.output_path, get_model_folder(one)) for one in self._provenance.values()]
+        where = escape_unprintable(" and ".join(map(display_location, folders)))
+        hint = either(f"to recompute, delete the outputs from {where}", "choose another output folder")
         log.warning(
             Message(
                 "{overwrite} replaces only outputs that do not match the run, so it kept {}",

@@ -21,6 +21,7 @@ from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
+from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.visual_settings import has_clip_total
@@ -93,9 +94,8 @@ class Request:
         }
         if recipe is not None:
             # Loading has applied it already, and the keywords of `load` may have overridden it.
-            is_applied = all(
-                name in loaded and loaded[name].arguments.recipe == str(settings["recipe"]) for name in selections
-            )
+            source = to_absolute_recipe(settings["recipe"])
+            is_applied = all(name in loaded and loaded[name].arguments.recipe == source for name in selections)
             settings = _apply_recipe(recipe, selections, settings, only_to_run=is_applied)
         settings = resolve_settings(selections, settings)
         _check_model_is_used(selections, settings)

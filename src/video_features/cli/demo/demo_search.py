@@ -6,7 +6,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ...analysis.search.hit_table import Hit
 from ...analysis.search.search import search
@@ -67,15 +66,24 @@ class QueryResult:
 
 def run_query(demo: DemoSearch, query: str, folder: Path, videos: Sequence[Path]) -> QueryResult:
     """Search the saved features of `videos`. Any other videos in the folder are ignored."""
-    by_name = {video.name: video for video in videos}
+    by_path = {video.resolve(): video for video in videos}
+    text: str | None = query
+    example = None
+    if not demo.is_by_text:
+        name, _, seconds = query.partition("@")
+        path = next(video for video in videos if video.name == name)  # the folder may have other videos of that name
+        text, example = None, f"{path}@{seconds}"
 
-    def find_all(*, merge: bool) -> list[Hit]:
-        keyword: dict[str, Any] = {"text" if demo.is_by_text else "like": query}
-        hits = search(folder, feature=demo.model, top=sys.maxsize, merge=merge, **keyword)
-        return [hit for hit in hits if Path(hit.path).name in by_name]
+    def find_all(*, merge: bool) -> list[tuple[Path, Hit]]:
+        """Return each hit with its video, best first."""
+        hits = search(folder, text, like=example, feature=demo.model, top=sys.maxsize, merge=merge)
+        paths = [Path(hit.path).resolve() for hit in hits]
+        return [(by_path[path], hit) for path, hit in zip(paths, hits, strict=True) if path in by_path]
 
-    best_hit = find_all(merge=True)[0]
+    best_video, best_hit = find_all(merge=True)[0]
     steps: dict[Path, list[Hit]] = {video: [] for video in videos}
-    for step in sorted(find_all(merge=False), key=lambda hit: hit.start_seconds):
-        steps[by_name[Path(step.path).name]].append(step)
-    return QueryResult(demo.describe_query(query), by_name[Path(best_hit.path).name], best_hit, steps)
+    for video, step in find_all(merge=False):
+        steps[video].append(step)
+    for video_steps in steps.values():
+        video_steps.sort(key=lambda step: step.start_seconds)
+    return QueryResult(demo.describe_query(query), best_video, best_hit, steps)

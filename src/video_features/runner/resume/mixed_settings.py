@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 MAX_SAMPLED_OUTPUTS = 8  # of a folder that the run has no other reason to list, as for URLs and arrays
 # These say where the content is in each video, or in which language, so they may well differ within a dataset.
 PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
-MATCH_HINT = Hint("run again with those settings and {overwrite}", overwrite=True)
+MATCH_HINT = Hint("run again with the saved outputs' settings and {overwrite}", overwrite=True)
 
 
 class _Comparison(NamedTuple):
@@ -129,7 +129,7 @@ def _compare_outputs(
             first = next((one for one in candidates if not only_existing or not _is_gone(one)), None)
             if first is not None:
                 cause = to_message(difference).cause
-                example = Message("{} features in {}: {} {}", name, index.name, first.name, cause)
+                example = Message("{} features in {}: the output {!r} {}", name, index.name, first.name, cause)
     return _Comparison(example, num_same, num_other)
 
 

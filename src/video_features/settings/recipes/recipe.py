@@ -20,6 +20,7 @@ from typing import Any
 from ..._utils.plugins import warn_shadowed_builtin
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
+from ...storage.locations import absolute_path
 from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
@@ -111,6 +112,12 @@ def find_recipe(recipe: str | PathLike[str]) -> Recipe:
     if path != builtin and builtin.exists():
         warn_shadowed_builtin("recipe", name, str(path))
     return _read_recipe(path)
+
+
+def to_absolute_recipe(recipe: str | PathLike[str]) -> str:
+    """Return a recipe's name, or the path that finds its file from any working directory."""
+    name = fspath(recipe)
+    return str(absolute_path(Path(name).expanduser())) if name.lower().endswith(YAML_SUFFIXES) else name
 
 
 @cache
