@@ -88,9 +88,9 @@ def test_any_value_is_refused_with_a_reason_or_accepted(feature: str, data: st.D
     try:
         request = Request.from_settings(feature, given)
     except SettingsError as error:
-        assert len(str(error)) < 1000 and any(
-            name.partition(".")[0] in str(error) for name in get_setting_names(cls) + names
-        )
+        listed_names = [ALIASES.get(name, name) for name in get_setting_names(cls) + names]
+        assert len(str(error)) < 1000
+        assert any(name.partition(".")[0] in str(error) for name in listed_names)
         return
     for resolved in (run := request.run, request.features[feature]):
         for name in numbers(type(resolved)):

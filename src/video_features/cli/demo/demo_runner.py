@@ -60,7 +60,7 @@ def run_demo(output: Path) -> int:
         click.echo(missing_extra_message("A figure of the scores over time", "demo"))
     click.echo("\nNext, extract, search and view your own videos:\n")
     for command in _list_next_commands(demo):
-        click.echo(f"  {_find_program()} {command}")
+        click.echo(f"  {_find_program()}{command.removeprefix(PROGRAM)}")
     return EXIT_OK
 
 
@@ -94,10 +94,12 @@ def _format_hits(results: Sequence[QueryResult]) -> str:
 
 def _list_next_commands(demo: DemoSearch) -> list[str]:
     if demo.is_by_text:
-        model, query = demo.feature, '"a dog jumps over a fence"'
+        model = demo.feature
+        search = 'video-features search index "a dog jumps over a fence"'
     else:
-        model, query = demo.model, "--image photo.jpg"
-    return [f"extract {model} videos/ -r --fps 1 -o index", f"search index {query}", "view index --open"]
+        model = demo.model
+        search = "video-features search index --image photo.jpg"
+    return [f"video-features extract {model} videos/ -r --fps 1 -o index", search, "video-features view index --open"]
 
 
 def _find_program() -> str:
