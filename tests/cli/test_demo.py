@@ -100,6 +100,25 @@ def test_second_demo_ignores_other_videos_and_suggests_commands_that_work(joined
     assert "a_copy.mp4  0:00.0" in run.stdout
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("started", "suggested"),
+    [
+        ("{folder}/bin/video-features", "video-features view"),  # found on PATH by the shell
+        ("bin/video-features", "bin/video-features view"),  # by `make demo`, whose PATH the user's shell lacks
+        ("{folder}/video_features/__main__.py", "-m video_features view"),
+    ],
+)
+def test_next_commands_start_the_program_as_the_user_did(started, suggested, joined, tmp_path, monkeypatch):
+    (tmp_path / "bin").mkdir()
+    for name in ("video-features", "video-features.exe"):
+        (tmp_path / "bin" / name).touch(mode=0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
+    monkeypatch.setattr(sys, "argv", [started.format(folder=tmp_path), "demo"])
+    run = run_demo(tmp_path / "out")
+    assert f" {suggested} index" in run.stdout.splitlines()[-1]
+
+
 def test_without_matplotlib_the_demo_prints_its_hits(joined, tmp_path, monkeypatch):
     monkeypatch.setattr(demo_runner, "is_installed", lambda package: package != "matplotlib")
     run = run_demo(tmp_path / "out")

@@ -103,9 +103,14 @@ def _list_next_commands(demo: DemoSearch) -> list[str]:
 
 
 def _find_program() -> str:
-    """Return how to start this package's command. After `make demo`, its environment is not activated."""
-    if shutil.which(PROGRAM):
+    """Return the command as the user started it.
+
+    Being on PATH is not enough: `make demo` extends PATH only for itself, and starts the command by a relative path.
+    """
+    started = Path(sys.argv[0])
+    if started.stem != PROGRAM:
+        return shell_quote(sys.executable, "-m", "video_features")
+    on_path = shutil.which(PROGRAM)
+    if on_path is not None and Path(on_path).parent == started.parent:
         return PROGRAM
-    if Path(sys.argv[0]).stem == PROGRAM:
-        return shell_quote(sys.argv[0])
-    return shell_quote(sys.executable, "-m", "video_features")
+    return shell_quote(sys.argv[0])
