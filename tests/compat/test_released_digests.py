@@ -1,4 +1,4 @@
-"""The digest of a user's model is that of 5aa10e0, whatever fields our own dataclasses have gained."""
+"""The digest of a user's model is that of 5aa10e0, whatever fields and decorators our own code has gained."""
 
 import dataclasses
 import json
@@ -8,6 +8,7 @@ from importlib import resources
 
 import pytest
 from released_digests import compute_digests
+from released_functions import compute_extractor_digest, compute_function_digests
 
 from video_features.extraction import ImageTransform
 from video_features.models.custom.object_digest import hash_object
@@ -17,11 +18,43 @@ DIGESTS = {
     (3, 14): "e16fc74532c1e4de 6d6bceac869c29c2 0f8a31f18fd533aa 3c805bd16bb948c1 3339dd8f6ab2288e 28d5d56ff9294665",
     (3, 15): "e16fc74532c1e4de 5fed8caeb9e3b2c2 a24c35df8c4ca11c 02c2205f5c2fb470 9ce5f00a56222e3b 690e6b44d4f2fd97",
 }
+FUNCTION_DIGESTS = {
+    "classify": "e172d887",
+    "compare": "f69efbe5",
+    "convert": "62bc4609",
+    "cut": "b13f9980",
+    "embed_text": "682f5555",
+    "extract": "59224b99",
+    "find_duplicates": "5ebbac7b",
+    "iter_features": "bd1ec51a",
+    "load": "93246cbc",
+    "load_features": "fcfe8196",
+    "open_index": "4eb32272",
+    "open_video": "a5db18d7",
+    "plan": "3ee0f391",
+    "push": "cf9f78be",
+    "search": "aee00a2b",
+    "status": "3c6e9ee0",
+    "table": "ab375bd1",
+    "Stream.changed": "d0824bc0",
+    "setting": "4e57ad06",
+    "load_state_dict_strict": "fc80f7cf",
+    "read_checkpoint": "b7e8f150",
+}
 
 
 @pytest.mark.skipif(sys.version_info[:2] not in DIGESTS, reason="not recorded for this Python's bytecode")
 def test_digests_equal_the_released_ones():
     assert compute_digests() == DIGESTS[sys.version_info[:2]].split()
+
+
+def test_our_functions_have_their_released_digests():
+    assert compute_function_digests() == FUNCTION_DIGESTS
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="not recorded for this Python's pickle protocol")
+def test_loaded_extractor_has_its_released_digest():
+    assert compute_extractor_digest() == "0a039dfe"
 
 
 def test_later_field_counts_only_with_a_value():

@@ -56,6 +56,9 @@ INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPE
 class LoadArguments(NamedTuple):
     """What `load` was given, besides the feature's settings.
 
+    The pickled settings end with `fingerprint`, and the later fields are the `extras` of `restore_extractor`. Those
+    bytes must stay as released, because they are part of the digest of a user's model that holds an extractor.
+
     Attributes:
         feature: The feature's name, or its `CustomFeature`.
         fingerprint: Of the settings, checkpoints and segment table at that time. Legacy pickles lack it, and the
@@ -153,7 +156,10 @@ def load_extractor(
     """
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
-    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run, given))
+    reports_colors = extractor.vf_color_notice is not None
+    recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
+    extras = (reports_colors, recipe, tuple(sorted(given)))
+    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run), *extras)
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
 
@@ -167,22 +173,23 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
             hints=["call its own method extract for each video"],
         )
     extractor.ensure_loaded()
-    feature, pickled_settings = loader.restore.args
+    feature, pickled_settings, *extras = loader.restore.args
     _name, _values, _device, *arguments = pickle.loads(pickled_settings)
-    return LoadArguments(feature, *arguments)
+    return LoadArguments(feature, *arguments, *extras)
 
 
-def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
+def restore_extractor(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
 
     Errors are deferred until then too: `multiprocessing.Pool` waits forever for a task that cannot be unpickled.
+    For `extras`, see `LoadArguments`.
     """
     # Pools send the extractor again with every task.
     rebuild = _rebuild_once if is_user_worker() else _rebuild
     try:
-        return rebuild(feature, pickled_settings)
+        return rebuild(feature, pickled_settings, *extras)
     except Exception as error:
-        loader = Loader(partial(restore_extractor, feature, pickled_settings), partial(_raise, error))
+        loader = Loader(partial(restore_extractor, feature, pickled_settings, *extras), partial(_raise, error))
         return Extractor(feature=feature, settings=FeatureSettings(), streams=[]).with_loader(loader)
 
 
@@ -273,7 +280,7 @@ def _resolve_existing(path: Path) -> Path:
     return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
-def _pickle_settings(extractor: Extractor, run: RunSettings, given: Iterable[str]) -> bytes:
+def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     """Pickle plain values: a family's settings class may be created at run time.
 
     The fingerprint keeps a worker from reusing an extractor whose files have been replaced.
@@ -284,10 +291,7 @@ def _pickle_settings(extractor: Extractor, run: RunSettings, given: Iterable[str
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
-    reports_colors = extractor.vf_color_notice is not None
-    recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
-    arguments = (run.show_pred, fingerprint, reports_colors, recipe, sorted(given))  # see `LoadArguments`
-    return pickle.dumps((extractor.name, values, run.device, *arguments))
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))
 
 
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
@@ -304,16 +308,16 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
     return extractor.load_on(device)
 
 
-def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
+def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     extractor_name, values, device, *arguments = pickle.loads(pickled_settings)
-    loaded_with = LoadArguments(feature, *arguments)
+    loaded_with = LoadArguments(feature, *arguments, *extras)
     show_pred = loaded_with.show_pred
     color_notice = ColorNotice() if loaded_with.reports_colors else None
     by_name = {name: feature if name == feature else name for name in values}  # keeps a `CustomFeature`
     features = {name: registry.family(by_name[name]).Settings(**settings) for name, settings in values.items()}
     extractors = build_extractors(features, predict=show_pred, feature_by_name=by_name, device=device)
     extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
-    restore = partial(restore_extractor, feature, pickled_settings)
+    restore = partial(restore_extractor, feature, pickled_settings, *extras)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
     return extractor.with_loader(Loader(restore, load))
 

@@ -17,10 +17,12 @@ from typing import Any
 
 import numpy as np
 
+from ...extraction.extractor import Extractor
 from .base import ModelIdentity, is_library_path
 from .model_file import hash_module_files
 from .run_state import Container, read_original_entries
 from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
+from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
 
 log = logging.getLogger(__name__)
 
@@ -76,6 +78,8 @@ class _ObjectHasher:
     def hash(self, value: Any) -> bytes:
         if value is None or isinstance(value, int | float | complex | str | bytes):
             return hashlib.sha256(repr(value).encode()).digest()
+        if isinstance(value, FunctionType) and is_our_decorated_function(value):
+            return self._hash_decorated_function(value)
         if id(value) not in self._seen:
             self._seen[id(value)] = value, CYCLE
             digest = hashlib.sha256()
@@ -83,6 +87,11 @@ class _ObjectHasher:
                 digest.update(self.hash(part))
             self._seen[id(value)] = value, digest.digest()
         return self._seen[id(value)][1]
+
+    def _hash_decorated_function(self, function: FunctionType) -> bytes:
+        if function.__qualname__ in RELEASED_DIGESTS:
+            return bytes.fromhex(RELEASED_DIGESTS[function.__qualname__])
+        return self.hash(inspect.unwrap(function))
 
     def list_graph_constants(self) -> list[Any]:
         """Return the tensors inside the TorchScript graphs that were hashed. Released digests leave them out."""
@@ -196,6 +205,9 @@ def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
     except Exception as error:  # such as a lock or an open file
         log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
         return [type(value)]
+    if isinstance(value, Extractor) and value.vf_loader is not None:
+        restore, (feature, pickled_settings, *_) = reduced  # further arguments do not affect the extractor's values
+        reduced = (restore, (feature, pickled_settings))
     attributes = getattr(value, "__dict__", None)
     had_no_attributes = isinstance(attributes, dict) and not read(attributes)
     if had_no_attributes and attributes and reduced[2:3] == (attributes,):
