@@ -18,6 +18,7 @@ DIGESTS = {
     (3, 14): "e16fc74532c1e4de 6d6bceac869c29c2 0f8a31f18fd533aa 3c805bd16bb948c1 3339dd8f6ab2288e 28d5d56ff9294665",
     (3, 15): "e16fc74532c1e4de 5fed8caeb9e3b2c2 a24c35df8c4ca11c 02c2205f5c2fb470 9ce5f00a56222e3b 690e6b44d4f2fd97",
 }
+EXTRACTOR_DIGESTS = {(3, 11): "0a039dfe", (3, 15): "b7621c9a"}
 FUNCTION_DIGESTS = {
     "classify": "e172d887",
     "compare": "f69efbe5",
@@ -52,9 +53,9 @@ def test_our_functions_have_their_released_digests():
     assert compute_function_digests() == FUNCTION_DIGESTS
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="not recorded for this Python's pickle protocol")
+@pytest.mark.skipif(sys.version_info[:2] not in EXTRACTOR_DIGESTS, reason="not recorded for this Python's pickles")
 def test_loaded_extractor_has_its_released_digest():
-    assert compute_extractor_digest() == "0a039dfe"
+    assert compute_extractor_digest() == EXTRACTOR_DIGESTS[sys.version_info[:2]]
 
 
 def test_later_field_counts_only_with_a_value():

@@ -56,8 +56,9 @@ INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPE
 class LoadArguments(NamedTuple):
     """What `load` was given, besides the feature's settings.
 
-    The pickled settings end with `fingerprint`, and the later fields are the `extras` of `restore_extractor`. Those
-    bytes must stay as released, because they are part of the digest of a user's model that holds an extractor.
+    `show_pred` and `fingerprint` are part of the pickled settings. The fields after them are passed separately, as the
+    `extras` of `restore_extractor`. Add new fields to the extras: if a user's model holds an extractor, the model's
+    digest covers the pickled settings, so changing them would put its saved outputs in conflict.
 
     Attributes:
         feature: The feature's name, or its `CustomFeature`.

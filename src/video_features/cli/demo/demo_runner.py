@@ -59,8 +59,9 @@ def run_demo(output: Path) -> int:
     else:
         click.echo(missing_extra_message("A figure of the scores over time", "demo"))
     click.echo("\nNext, extract, search and view your own videos:\n")
+    program = _find_program()
     for command in _list_next_commands(demo):
-        click.echo(f"  {_find_program()}{command.removeprefix(PROGRAM)}")
+        click.echo(f"  {command.replace(PROGRAM, program, 1)}")
     return EXIT_OK
 
 

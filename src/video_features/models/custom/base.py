@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from ...outputs.model_signature import ModelSignature
     from ..base import ModelFamily
 
+PACKAGE_FOLDER = Path(__file__).parents[2]
+
 FamilyLoader = Callable[[], "type[ModelFamily]"]
 
 
@@ -112,7 +114,6 @@ def is_library_path(path: str | Path) -> bool:
 
 @cache
 def _list_library_folders() -> list[Path]:
-    package = str(Path(__file__).parents[2])
     # On Windows, the list also has the environment's root, which may hold the user's code.
     installed = [folder for folder in site.getsitepackages() if folder.endswith("-packages")]
-    return [Path(folder).resolve() for folder in (sysconfig.get_path("stdlib"), *installed, package)]
+    return [Path(folder).resolve() for folder in (sysconfig.get_path("stdlib"), *installed, str(PACKAGE_FOLDER))]

@@ -10,7 +10,7 @@ import inspect
 from pathlib import Path
 from types import FunctionType
 
-PACKAGE_FOLDER = Path(__file__).parents[2]
+from .base import PACKAGE_FOLDER
 
 # Saved digests cover the decorators that these functions had in 0.4.0. The table never changes.
 RELEASED_DIGESTS = {
