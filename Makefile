@@ -69,7 +69,7 @@ test-offline: $(READY)
 	scripts/loopback_only.sh env $(PYTEST) -m "not downloads"
 
 test-nfs: $(READY)
-	scripts/nfs.sh env PYTHONPATH=$(CURDIR)/tests $(CURDIR)/$(BIN)/python -m support.nfs_resume
+	scripts/nfs.sh env PYTHONPATH=$(CURDIR)/tests $(CURDIR)/$(BIN)/python -m support.stress.nfs_resume
 
 # What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
 test-newest: | $(UV)

@@ -2,7 +2,8 @@
 
     python benchmarks/fast.py [embeddings] [shots]
 
-bf16 is simulated (tests/support/simulated_bf16.py), so the results do not depend on the CPU. Needs the extra `dev`.
+bf16 is simulated (tests/support/mocks/simulated_bf16.py), so the results do not depend on the CPU.
+Needs the extra `dev`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from speed import count_shared_cuts
 from video_features import load
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
-from support.simulated_bf16 import simulated_bf16_cpu
+from support.mocks.simulated_bf16 import simulated_bf16_cpu
 
 MODELS = (
     *("google/siglip-base-patch16-224", "google/siglip2-base-patch16-224", "facebook/dinov2-small"),

@@ -61,8 +61,8 @@ MACHINE_SECONDS = 60
 PACKED_FILES = (
     "src/**/*",
     "benchmarks/*.py",
-    "tests/support/synthetic_weights.py",
-    "tests/support/random_checkpoints.py",
+    "tests/support/models/synthetic_weights.py",
+    "tests/support/models/random_checkpoints.py",
     "tests/golden/*.json",
 )
 # The requirements that PyTorch, torchvision and transformers do not install, plus the videos and NVML.

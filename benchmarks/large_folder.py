@@ -38,8 +38,8 @@ def write_video(path: Path) -> Path:
 
 def build_arrays(count: int) -> None:
     """Write the videos, and outputs that are modeled on a real one."""
-    from video_features.media.fingerprint import Fingerprint
-    from video_features.media.identity import identify
+    from video_features.media.identification.fingerprint import Fingerprint
+    from video_features.media.identification.identity import identify
     from video_features.outputs.checksums import checksum_file
 
     harness.ffmpeg("-i", harness.footage("bikes.mp4"), "-vf", "fps=1,scale=32:32", "-t", 10, "template.mp4")

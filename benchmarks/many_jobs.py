@@ -39,7 +39,7 @@ def main() -> None:
     arguments = parser.parse_args()
     sys.path.append(str(TESTS))
     from plugins import install
-    from support.killing import make_videos
+    from support.stress.killing import make_videos
 
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name).resolve()

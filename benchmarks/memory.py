@@ -29,8 +29,8 @@ from video_features import extract
 from video_features.cli.demo import packaged_video
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
-from support import synthetic_weights
-from support.random_checkpoints import save_random, small_vjepa2, small_wavlm
+from support.models import synthetic_weights
+from support.models.random_checkpoints import save_random, small_vjepa2, small_wavlm
 
 ALLOWED_GROWTH_MB, ALLOWED_PEAK_MB = 50, 2000
 ALLOWED_FLOW_GROWTH_MB = 200

@@ -18,7 +18,7 @@ from video_features.models.shots.modeling_shots import TransNetV2
 from video_features.settings.parsing import get_setting_names
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
-from support import synthetic_weights
+from support.models import synthetic_weights
 
 BIKES = "bikes"  # 640×272, 250 frames at 25 fps
 BUNNY = "bigbuckbunny"  # 1280×720, 132 frames at 25 fps, 5.1 audio

@@ -20,7 +20,7 @@ from speed import PEER_SCRIPTS, Benchmark, Job, check_agreement
 TESTS = Path(__file__).parents[1] / "tests"
 SAVE_WEIGHTS = """
 import sys, torch
-from support.synthetic_weights import state_dict
+from support.models.synthetic_weights import state_dict
 
 family, checkpoint, path = sys.argv[1:]
 torch.save(state_dict(family, checkpoint), path)

@@ -26,23 +26,24 @@ import torch
 from filelock import FileLock
 
 from plugins import install
-from support import published_forms
+from support.media.x86_colors import convert_as_on_x86
+from support.models import published_forms
 from support.network_guard import sitecustomize as network_guard
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
-from support.x86_colors import convert_as_on_x86
 from video_features import Extractor, load
 from video_features._utils import process
 from video_features._utils.log_once import log_once
 from video_features._utils.plugins import warn_shadowed_builtin
 from video_features.analysis.search import queries
-from video_features.cli import extract as extract_command
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
+from video_features.cli.runs import extract as extract_command
 from video_features.extraction import WithHead
 from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
-from video_features.outputs.readers import index, output_folder
+from video_features.outputs.readers import index
+from video_features.outputs.readers.caching import output_folder
 from video_features.runtimes import devices, thread_pools
 from video_features.storage.http import retries
 from video_features.weights import hub_download

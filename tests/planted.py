@@ -67,7 +67,7 @@ FAULTS = [
     ),
     Fault(
         "an embedding ends one frame too early",
-        "extraction/batching.py",
+        "extraction/inference/batching.py",
         "spans[-1].end_seconds, padding",
         "spans[-1].seconds, padding",
         "models/test_clips.py",
@@ -159,7 +159,7 @@ FAULTS = [
     ),
     Fault(
         "a truncated video counts as complete",
-        "media/file_track.py",
+        "media/containers/file_track.py",
         "if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):",
         "if False:",
         "media/test_video.py",
@@ -196,7 +196,7 @@ FAULTS = [
     # Models and their input
     Fault(
         "patches are pooled by maximum instead of mean",
-        "extraction/layers/pooling.py",
+        "extraction/layers/token_pooling.py",
         "return patches.mean(averaged_axes)",
         "return patches.amax(averaged_axes)",
         "models/test_hf_image.py -k timm",
@@ -224,7 +224,7 @@ FAULTS = [
     ),
     Fault(
         "text embeddings are not normalized",
-        "extraction/zero_shot.py",
+        "extraction/predictions/zero_shot.py",
         "unit_length(embeddings) @",
         "embeddings @",
         "models/test_model_parity.py -k test_clip",
@@ -281,7 +281,7 @@ FAULTS = [
     # Batches and runtimes
     Fault(
         "embeddings of a batch are swapped",
-        "extraction/batching.py",
+        "extraction/inference/batching.py",
         "for crop in crops[start : start + size]]",
         "for crop in reversed(crops[start : start + size])]",
         "models/test_plugin.py",
@@ -295,14 +295,14 @@ FAULTS = [
     ),
     Fault(
         "probabilities do not sum to 1",
-        "extraction/class_scores.py",
+        "extraction/predictions/class_scores.py",
         "np.logaddexp.reduce(logits)",
         "logits.max()",
         "runner/test_api.py -k softmax",
     ),
     Fault(
         "NaN embeddings are saved",
-        "extraction/pipeline.py",
+        "extraction/pipelines/feature_pipeline.py",
         "if math.isfinite(stored) and are_scores_finite:",
         "if True:",
         "extraction/test_finite_check.py",
@@ -353,7 +353,7 @@ FAULTS = [
     ),
     Fault(
         "a wrong checksum passes",
-        "outputs/readers/array_files.py",
+        "outputs/readers/layouts/array_files.py",
         "if actual != expected:",
         "if actual is None:",
         "outputs/test_integrity.py",
@@ -388,14 +388,14 @@ FAULTS = [
     ),
     Fault(
         "a lock is not taken",
-        "storage/file_lock.py",
+        "storage/locks/file_lock.py",
         "is_locked = lock_descriptor(file.fileno(), blocking=False)",
         "is_locked = True",
         "storage/test_storage.py",
     ),
     Fault(
         "two processes extract the same video",
-        "storage/claims.py",
+        "storage/locks/claims.py",
         "return path not in self._held and _read_claim(path) == name",
         "return True",
         "storage/test_claims.py runner/test_runs.py",
@@ -481,14 +481,14 @@ FAULTS = [
     ),
     Fault(
         "cached metadata of another library version is used",
-        "storage/disk_cache.py",
+        "storage/caches/disk_cache.py",
         'if entry["key"] == key and entry["digest"]',
         'if entry["digest"]',
         "storage/test_disk_cache.py",
     ),
     Fault(
         "a run with failures exits with 0",
-        "cli/report.py",
+        "cli/runs/run_job.py",
         "return EXIT_FAILED if summary.has_failures else EXIT_OK",
         "return EXIT_OK",
         "media/test_unreadable_files.py cli/test_cli.py",
@@ -532,14 +532,14 @@ FAULTS = [
     # Moved videos
     Fault(
         "an edit between the samples goes unnoticed",
-        "media/fingerprint.py",
+        "media/identification/fingerprint.py",
         "return saved.sha256 == current.sha256",
         "return True",
         "runner/test_updating.py -k edit",
     ),
     Fault(
         "a renamed video is listed twice",
-        "outputs/readers/saved_videos.py",
+        "outputs/readers/videos/saved_videos.py",
         "successors[source] = successor",
         "pass",
         "runner/test_updating.py -k known_content",

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 import click
 from family_info import format_table
 
-from video_features.cli.extract import extract
 from video_features.cli.main import PROGRAM, cli
-from video_features.cli.option_groups import GROUPS
+from video_features.cli.runs.extract import extract
+from video_features.cli.runs.option_groups import GROUPS
 from video_features.models import registry
 
 UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # the page's introduction has them

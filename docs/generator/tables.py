@@ -20,8 +20,8 @@ from api_reference import render_api
 from command_reference import render_commands
 from family_info import EMPTY_CELL, FamilyInfo, describe_inputs, format_table
 
-from video_features._utils.model_catalog import ENTRIES
 from video_features._utils.option_names import preferred_option
+from video_features.model_info.model_catalog import ENTRIES
 from video_features.models import registry
 
 DOCS = Path(__file__).parents[1]

@@ -2,7 +2,8 @@
 
     PYTHONPATH=tests python docs/images/make_guides.py [classify compare duplicates speech table]
 
-Needs the environment of `make test-all`, with ffmpeg, chromium and the recordings of tests/support/spoken_audio.py.
+Needs the environment of `make test-all`, with ffmpeg, chromium and the recordings of
+tests/support/media/spoken_audio.py.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from pathlib import Path
 import torch
 from make_view import save_screenshot
 
-from support.spoken_audio import Recording
-from support.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint
-from support.viewer_run import serving
+from support.media.spoken_audio import Recording
+from support.models.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint
+from support.outputs.viewer_run import serving
 from video_features.cli.demo.demo_videos import packaged_video
 
 IMAGES = Path(__file__).resolve().parent
@@ -80,7 +81,7 @@ def compare() -> None:
             for folder, filters in {"real": clip, "generated": f"{clip},gblur=sigma=4"}.items():
                 transcode(sample, f"{folder}/{sample}_{start}.mp4", "-vf", filters, "-r", "25", "-an")
     checkpoint = find_flax_checkpoint()
-    assert checkpoint is not None, "see tests/support/tfhub_i3d.py"
+    assert checkpoint is not None, "see tests/support/models/tfhub_i3d.py"
     torch.save(convert_flax_checkpoint(checkpoint), "i3d.pt")
     for folder in ("real", "generated"):
         run(f"video-features extract --recipe fvd {folder}/ -o fvd/{folder} --weights i3d.pt --quiet")

@@ -121,7 +121,7 @@ _READER_MODULES = {
     "iter_features": ".outputs.readers.load_features",
     "load_features": ".outputs.readers.load_features",
     "open_index": ".outputs.readers.index",
-    "open_video": ".extraction.whole_video.open_video",
+    "open_video": ".inputs.open_video",
 }
 
 sys.meta_path.insert(0, LegacyModuleFinder())

@@ -24,7 +24,7 @@ from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
 from .extraction.color_notice import ColorNotice
-from .extraction.whole_video.open_video import open_video
+from .inputs.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
@@ -41,7 +41,7 @@ from .models.registry import list_models
 from .outputs.export.push import push
 from .outputs.readers.index import OutputIndex, open_index
 from .outputs.readers.load_features import iter_features, load_features
-from .outputs.readers.saved_videos import SavedVideo
+from .outputs.readers.videos.saved_videos import SavedVideo
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
 from .runner.background_conversion import defer_conversions

@@ -20,8 +20,8 @@ from sklearn.neighbors import KNeighborsClassifier
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
-from support.media_files import write_video
-from support.viewer_run import write_features
+from support.media.media_files import write_video
+from support.outputs.viewer_run import write_features
 from video_features import (
     OutputError,
     SegmentRow,

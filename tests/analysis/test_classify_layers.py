@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.viewer_run import write_features
+from support.outputs.viewer_run import write_features
 from video_features import SettingsError, classify
 
 

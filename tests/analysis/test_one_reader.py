@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.media_files import write_video
-from support.viewer_run import fetch, serving
+from support.media.media_files import write_video
+from support.outputs.viewer_run import fetch, serving
 from video_features import (
     SettingsError,
     Video,

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.viewer_run import write_features
+from support.outputs.viewer_run import write_features
 from video_features import Pair, classify, compare, find_duplicates, read_segment_table, search, table
 from video_features.cli.main import cli
 

@@ -15,9 +15,9 @@ import pytest
 from click.testing import CliRunner
 
 from docs.doc_examples import fake_models
-from support.corpus import turned
-from support.ffmpeg_cli import ffmpeg
-from support.synthetic_footage import film, photo
+from support.media.corpus import turned
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.synthetic_footage import film, photo
 from video_features import (
     Features,
     OutputError,

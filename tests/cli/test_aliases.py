@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import iter_features
 from video_features.cli.main import cli
 

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, Video
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli

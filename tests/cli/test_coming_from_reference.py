@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import Features, SettingsError
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, is_reference_syntax, parse_dotlist

@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 import video_features
-from support.media_files import gray_frames, write_video
-from support.viewer_run import write_features
+from support.media.media_files import gray_frames, write_video
+from support.outputs.viewer_run import write_features
 from video_features import SegmentRow, SettingsError
 from video_features._utils.logs import log_and_ignore
 from video_features.cli.main import cli

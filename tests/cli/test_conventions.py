@@ -15,8 +15,8 @@ import numpy as np
 import pytest
 
 import video_features
-from support.media_files import gray_frames, write_video
-from support.viewer_run import write_features
+from support.media.media_files import gray_frames, write_video
+from support.outputs.viewer_run import write_features
 from video_features import SegmentRow, SettingsError
 from video_features.cli.main import cli
 from video_features.models import registry

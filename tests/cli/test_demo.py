@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner
 from PIL import Image
 
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import extract
 from video_features.cli.demo import demo_runner, demo_videos, figure
 from video_features.cli.main import cli

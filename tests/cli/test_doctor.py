@@ -12,10 +12,10 @@ import pytest
 import torch
 from click.testing import CliRunner
 
-from support.random_checkpoints import SMALL, save_random
-from support.simulated_cuda import GPU
-from support.simulated_nvdec import FakeGpuContext, FakeGpuFrame
-from support.spoken_audio import download_whisper_tiny
+from support.media.spoken_audio import download_whisper_tiny
+from support.mocks.simulated_cuda import GPU
+from support.mocks.simulated_nvdec import FakeGpuContext, FakeGpuFrame
+from support.models.random_checkpoints import SMALL, save_random
 from video_features.cli.main import cli
 from video_features.errors import WeightsError
 from video_features.extraction.preprocessing.device_transform import DeviceTransform
@@ -27,7 +27,7 @@ from video_features.runtimes.base import Placement, map_leaves
 from video_features.runtimes.cuda_graphs import CudaGraphRunner
 from video_features.runtimes.devices import CPU, Device
 from video_features.runtimes.pytorch import TorchRuntime
-from video_features.storage.disk_cache import cache_folder
+from video_features.storage.caches.disk_cache import cache_folder
 
 LITE0 = ("timm", "--model-name", "tf_efficientnet_lite0")
 
@@ -292,7 +292,7 @@ def test_a_wrong_part_of_the_fast_path_is_a_failure(gpu, small_r21d, monkeypatch
 @pytest.mark.parametrize(("fails_at", "decoding"), [(1, "not used"), (10, "partly used (the GPU failed")])
 def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fails_at, decoding):
     gpu.decoder_fails_at, gpu.can_capture = fails_at, False
-    monkeypatch.setattr("video_features.extraction.stream_model._collates_tensors", lambda stream: False)
+    monkeypatch.setattr("video_features.extraction.inference.model_host._collates_tensors", lambda stream: False)
     result = doctor("r21d", "--weights", small_r21d)
     assert result.exit_code == 0 and f"GPU decoding: {decoding}" in result.output
     assert re.search(r"GPU preprocessing .*: not used", result.output)

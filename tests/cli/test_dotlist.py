@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import yaml
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import IS_WINDOWS
 from video_features import SettingsError
 from video_features._utils.hints import ConfigKeys, render

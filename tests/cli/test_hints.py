@@ -19,13 +19,13 @@ from click.testing import CliRunner
 from PIL import Image
 
 import video_features
-from support.media_files import gray_frames, write_video
-from support.viewer_run import write_features
+from support.media.media_files import gray_frames, write_video
+from support.outputs.viewer_run import write_features
 from video_features._utils.hints import EXTRACT, render
 from video_features._utils.logs import get_record_message
 from video_features._utils.option_names import preferred_option, to_option
-from video_features.cli.extract import extract
 from video_features.cli.main import cli
+from video_features.cli.runs.extract import extract
 from video_features.models import registry
 
 SOURCE = Path(video_features.__file__).parent

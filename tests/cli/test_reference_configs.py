@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
-from video_features.cli import config, reference
+from support.media.media_files import gray_frames, write_video
+from video_features.cli import reference
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
+from video_features.cli.runs import config
 
 # The keys of each file, with the defaults of the reference tool.
 FRAMES = {"batch_size": "1", "extraction_fps": "null", "extraction_total": "null"}

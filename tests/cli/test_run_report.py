@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import WeightsError, extract
 from video_features.cli.error_handling import _TextFormatter
 from video_features.cli.main import cli
@@ -75,7 +75,9 @@ def test_first_line_names_the_models(tmp_path: Path, caplog: pytest.LogCaptureFi
     ],
 )
 def test_only_small_models_share_a_small_gpu(words: str, expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("video_features.cli.extract.assign_gpu_processes", lambda are_small: [f"small: {are_small}"])
+    monkeypatch.setattr(
+        "video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: [f"small: {are_small}"]
+    )
     assert f"'small: {expected}'" in command("extract", *words.split(), "a.mp4", "--isolate").output
 
 
@@ -83,7 +85,9 @@ def test_only_small_models_share_a_small_gpu(words: str, expected: bool, monkeyp
 def test_a_machine_with_several_gpus_uses_all_of_them(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("video_features.cli.extract.assign_gpu_processes", lambda are_small: ["cpu", "cpu"])  # no GPU
+    monkeypatch.setattr(
+        "video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: ["cpu", "cpu"]
+    )  # no GPU
     videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(3)) for name in "abc"]
     words = ("extract", "colour", *videos, "--isolate", "--output-path")
     with caplog.at_level(logging.INFO):

@@ -11,11 +11,11 @@ import pytest
 from click.testing import CliRunner
 
 import video_features
-from support.media_files import gray_frames, write_video
-from support.viewer_run import write_features
+from support.media.media_files import gray_frames, write_video
+from support.outputs.viewer_run import write_features
 from video_features import SettingsError, Video, extract, load
-from video_features.cli.extract import USUAL_OPTIONS
 from video_features.cli.main import cli
+from video_features.cli.runs.extract import USUAL_OPTIONS
 
 
 @pytest.fixture(autouse=True)

@@ -20,9 +20,9 @@ from click.testing import CliRunner, Result
 
 import video_features
 from plugins import colour
-from support.media_files import write_video
-from support.saved_transcripts import write_transcript
-from support.viewer_run import write_features
+from support.media.media_files import write_video
+from support.outputs.saved_transcripts import write_transcript
+from support.outputs.viewer_run import write_features
 from video_features import OutputError, SegmentRow, SegmentTable, SettingsError
 from video_features.cli.main import cli
 

@@ -1,4 +1,4 @@
-"""Runs of a release, with each way to store features that tests/support/legacy_formats.py leaves out.
+"""Runs of a release, with each way to store features that tests/support/outputs/legacy_formats.py leaves out.
 
 The folders were written once, each with its release and that release's copy of this script. Do not write them again.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from click.testing import CliRunner, Result
 
-from support import legacy_outputs
+from support.outputs import legacy_outputs
 from video_features.cli.main import cli
 
 GOLDEN = Path(__file__).parents[1] / "golden"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, extract
 from video_features._utils.hints import ConfigKeys, render
 from video_features._utils.logs import get_record_message

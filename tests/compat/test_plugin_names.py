@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.numbered_frames import numbered
-from support.transparent_models import Clips
+from support.media.numbered_frames import numbered
+from support.models.transparent_models import Clips
 from video_features import load
 from video_features.extraction import Extractor, ModelStructure, Stream
 from video_features.models.base import AudioModel, ClipModel, FrameModel, ModelFamily

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import portable
 from video_features.cli import reference
 from video_features.cli.main import cli

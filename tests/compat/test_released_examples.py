@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.page_examples import import_example
 from video_features import SettingsError, extract
 from video_features.extraction import WithHead

@@ -10,7 +10,7 @@ import pytest
 import released_runs
 from video_features.outputs.datasets.shard_files import SHARD_NAME_PATTERN
 
-from support.legacy_outputs import read_without_location
+from support.outputs.legacy_outputs import read_without_location
 from support.platforms import filter_formats
 from video_features import extract, iter_features, status
 

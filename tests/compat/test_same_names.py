@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from plugins import colour
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, extract, iter_features, load_features
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats

@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.cut_files import H264, cut_one, probe, read_audio
-from support.ffmpeg_cli import ffmpeg
+from support.media.cut_files import H264, cut_one, probe, read_audio
+from support.media.ffmpeg_cli import ffmpeg
 
 pytestmark = pytest.mark.slow
 

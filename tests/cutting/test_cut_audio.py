@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.cut_files import H264, cut_one, probe, read_audio, read_times
-from support.ffmpeg_cli import ffmpeg
+from support.media.cut_files import H264, cut_one, probe, read_audio, read_times
+from support.media.ffmpeg_cli import ffmpeg
 from video_features import SegmentRow, cut
 
 pytestmark = pytest.mark.slow

@@ -8,8 +8,8 @@ import av
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import tones, write_audio
-from support.numbered_frames import numbered, read_index
+from support.media.media_files import tones, write_audio
+from support.media.numbered_frames import numbered, read_index
 from video_features.cli.main import cli
 
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from support.cut_files import H264, cut_one, read_numbers, write_numbered
-from support.ffmpeg_cli import ffmpeg
-from support.servers import serving, set_proxies
+from support.media.cut_files import H264, cut_one, read_numbers, write_numbered
+from support.media.ffmpeg_cli import ffmpeg
+from support.mocks.servers import serving, set_proxies
 from video_features import OutputError, SegmentRow, SegmentTable, SettingsError, cut, read_segment_table
 from video_features.cli.main import cli
 from video_features.media.encoding.video_encoder import VideoEncoder

@@ -14,10 +14,10 @@ import numpy as np
 import pytest
 
 from plugins import colour
-from support.corpus import retimed
-from support.cut_files import H264, cut_one, probe, read_numbers, read_times, write_numbered
-from support.ffmpeg_cli import ffmpeg
-from support.numbered_frames import cut_before, read_index
+from support.media.corpus import retimed
+from support.media.cut_files import H264, cut_one, probe, read_numbers, read_times, write_numbered
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.numbered_frames import cut_before, read_index
 from video_features import SegmentRow, convert, cut, extract
 from video_features.media.video.video_track import VideoFileTrack
 

@@ -18,12 +18,12 @@ import PIL.Image
 import pytest
 
 from plugins import dictation
-from support.media_files import gray_frames, tones, write_audio
+from support.media.media_files import gray_frames, tones, write_audio
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 from video_features.extraction import Extractor, Stream
-from video_features.extraction.stream_model import StreamModel
+from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.time_steps import TimedEmbedding
 from video_features.models import registry
 from video_features.runtimes.base import Placement
@@ -152,17 +152,17 @@ def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
 def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
 
-    def load(runner: StreamModel, placement: Placement, cache_key: str) -> None:
+    def load(runner: ModelHost, placement: Placement, cache_key: str) -> None:
         runner.model = Runner(runner.stream, placement)  # type: ignore[assignment]
 
     def load_text_encoder(family: Any, path: Path) -> Any:
         return lambda texts: np.ones((len(texts), 512), np.float32)
 
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
-    monkeypatch.setattr(StreamModel, "load", load)
+    monkeypatch.setattr(ModelHost, "load", load)
     monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
     monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", load_text_encoder)
-    monkeypatch.setattr(StreamModel, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
+    monkeypatch.setattr(ModelHost, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
 
 
 @pytest.fixture(scope="module")

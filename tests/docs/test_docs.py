@@ -21,7 +21,7 @@ from doc_examples import (
     workdir,
 )
 
-from video_features.cli.config import CLI_DEFAULTS
+from video_features.cli.runs.config import CLI_DEFAULTS
 
 __all__ = ["fake_models", "videos", "workdir"]
 

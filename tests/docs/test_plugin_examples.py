@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.media_files import gray_frames, write_audio, write_video
+from support.media.media_files import gray_frames, write_audio, write_video
 from support.page_examples import import_example, read_example
 from video_features import extract, load
 from video_features.models import registry

@@ -12,8 +12,8 @@ import PIL.Image
 import pytest
 from click.testing import CliRunner
 
-from support.archives import write_archive
-from support.media_files import gray_frames, write_video
+from support.media.archives import write_archive
+from support.media.media_files import gray_frames, write_video
 from video_features import iter_features
 from video_features.cli.main import cli
 

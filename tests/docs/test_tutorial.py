@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from doc_examples import BLOCK, commands
 
-from support.viewer_run import fetch_when_indexed, serving
+from support.outputs.viewer_run import fetch_when_indexed, serving
 from video_features import WeightsError, load, read_segment_table
 from video_features.cli.main import cli
 

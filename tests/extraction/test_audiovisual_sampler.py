@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.media_files import gray_frames, write_audio
+from support.media.media_files import gray_frames, write_audio
 from video_features.errors import MediaError
 from video_features.extraction.sampling.audiovisual_sampler import AudioVisualSampler, FrameWithAudio
 from video_features.extraction.sampling.visual_sampler import FrameSource

@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from plugins import colour
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import extract
 from video_features.extraction import WithHead
 from video_features.extraction.extractor import run_extractors

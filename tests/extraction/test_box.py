@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
-from support.media_files import write_video
-from support.transparent_models import Pixels
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.media_files import write_video
+from support.models.transparent_models import Pixels
 from video_features import MediaError, SettingsError, load, plan
 from video_features.runtimes import pytorch
 

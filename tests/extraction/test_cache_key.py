@@ -9,7 +9,7 @@ import pytest
 import video_features
 from video_features.extraction.extractor import model_cache_key
 from video_features.models import registry
-from video_features.storage.disk_cache import code_files
+from video_features.storage.caches.disk_cache import code_files
 
 PACKAGE = Path(video_features.__file__).parent
 

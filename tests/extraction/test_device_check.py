@@ -51,7 +51,7 @@ class Mac:
 @pytest.fixture
 def mac(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Mac:
     mac = Mac()
-    monkeypatch.setattr("video_features.extraction.device_check.cache_folder", lambda: tmp_path)
+    monkeypatch.setattr("video_features.extraction.probing.device_check.cache_folder", lambda: tmp_path)
     monkeypatch.setattr(devices, "may_have_gpu", lambda: True)
     monkeypatch.setattr(devices, "query_gpus", list)
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 0)

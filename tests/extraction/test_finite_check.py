@@ -14,7 +14,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import MediaError, extract, load
 from video_features.errors import failure_category
 from video_features.extraction import Extractor, Stream

@@ -18,7 +18,7 @@ import pytest
 from torch import Tensor, nn
 
 from plugins import colour
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import press_ctrl_c
 from video_features import SettingsError, extract
 from video_features._utils.signals import set_stop_condition, wait_for_result

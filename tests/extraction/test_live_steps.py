@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support import transparent_models
-from support.numbered_frames import numbered
+from support.media.numbered_frames import numbered
+from support.models import transparent_models
 from video_features import load
 
 FRAMES = np.stack(numbered(60))

@@ -14,7 +14,7 @@ from PIL import Image, ImageDraw, ImageFont
 
 import video_features
 from plugins import colour
-from support.media_files import make_reproducible
+from support.media.media_files import make_reproducible
 from video_features import Features
 
 SUGGESTED = 0.04

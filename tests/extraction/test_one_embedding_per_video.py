@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from plugins import colour
-from support.media_files import write_audio, write_video
+from support.media.media_files import write_audio, write_video
 from video_features import SettingsError, Video, extract, load_features, plan, search
 from video_features.cli.main import cli
 from video_features.models import registry

@@ -12,12 +12,12 @@ import pytest
 import torch
 from torch import nn
 
-from support import transparent_models
-from support.transparent_models import Transparent
+from support.models import transparent_models
+from support.models.transparent_models import Transparent
 from video_features import Features, MediaError, load
 from video_features.extraction import WithHead
-from video_features.extraction.class_scores import ClassScores
-from video_features.extraction.zero_shot import ZeroShotHead, ZeroShotPrompts
+from video_features.extraction.predictions.class_scores import ClassScores
+from video_features.extraction.predictions.zero_shot import ZeroShotHead, ZeroShotPrompts
 from video_features.models.base import AudioModel, ClipModel, FrameModel
 
 LABELS = list("abcdefgh")

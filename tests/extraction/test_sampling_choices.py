@@ -12,15 +12,15 @@ import pytest
 from click.testing import CliRunner
 from PIL import Image
 
-from support import transparent_models
-from support.media_files import tones, write_audio, write_video
-from support.numbered_frames import cut_before, numbered
-from support.transparent_models import RATE, Clips, Frames, Pixels
+from support.media.media_files import tones, write_audio, write_video
+from support.media.numbered_frames import cut_before, numbered
+from support.models import transparent_models
+from support.models.transparent_models import RATE, Clips, Frames, Pixels
 from video_features import MediaError, SettingsError, Video, align, extract, load, load_features, plan, search
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
-from video_features.extraction.batching import PreprocessingChunk
-from video_features.media.file_track import FileTrack
+from video_features.extraction.inference.batching import PreprocessingChunk
+from video_features.media.containers.file_track import FileTrack
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.settings import FrameSettings, setting

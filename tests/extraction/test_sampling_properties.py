@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support import transparent_models
-from support.media_files import write_video
-from support.numbered_frames import numbered
+from support.media.media_files import write_video
+from support.media.numbered_frames import numbered
+from support.models import transparent_models
 from video_features import Features, Video, extract, plan
 
 HALF = Fraction(1, 2)

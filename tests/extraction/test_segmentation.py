@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from plugins import colour
-from support.media_files import gray_frames, write_audio, write_video
+from support.media.media_files import gray_frames, write_audio, write_video
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 from video_features.extraction import Window
 from video_features.settings import FrameSettings, setting

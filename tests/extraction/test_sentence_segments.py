@@ -10,8 +10,8 @@ import pytest
 
 from plugins import dictation as dictation_model
 from plugins.dictation import SILENCE, dictate
-from support.media_files import write_audio, write_video
-from support.transcripts import dictation
+from support.media.media_files import write_audio, write_video
+from support.media.transcripts import dictation
 from video_features import Outcome, SettingsError, Video, extract, load, load_features, plan
 
 __all__ = ["dictation"]  # a fixture

@@ -15,10 +15,11 @@ import torch
 from torch import nn
 
 from plugins import colour
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import Features, Video, extract, load
-from video_features.extraction import Window, WithHead, shot_follower
-from video_features.media.media_file import MediaFile
+from video_features.extraction import Window, WithHead
+from video_features.extraction.segments import shot_follower
+from video_features.media.containers.media_file import MediaFile
 from video_features.media.timeline.shot_boundaries import (
     FrameScores,
     ShotTracker,

@@ -20,9 +20,9 @@ from hypothesis import strategies as st
 from starlette.testclient import TestClient
 
 import video_features
-from support import transparent_models
-from support.media_files import write_audio
-from support.numbered_frames import numbered
+from support.media.media_files import write_audio
+from support.media.numbered_frames import numbered
+from support.models import transparent_models
 from support.page_examples import import_example, read_example
 from video_features import MediaError, SettingsError, Video, extract, load
 from video_features._utils.read_ahead import ReadAhead

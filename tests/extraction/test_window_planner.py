@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from video_features.extraction.window_planning import WindowPlanner
+from video_features.extraction.inference.window_planning import WindowPlanner
 from video_features.media.timeline.windows import Window
 
 

@@ -1,7 +1,7 @@
 """Copy what the tests need from the project's oracle: python tests/golden/make_golden.py ../shared/oracle
 
 The oracle holds the reference tool's own outputs (v-iashin/video_features, commit a2f61b7a4cf0) on stand-in weights,
-see `tests/support/synthetic_weights.py`. Of the two features of all 250 frames every fifth row is kept.
+see `tests/support/models/synthetic_weights.py`. Of the two features of all 250 frames every fifth row is kept.
 """
 
 import json

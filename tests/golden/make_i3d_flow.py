@@ -40,7 +40,7 @@ def main() -> None:
     sys.path.insert(0, str(HERE.parent))
     import torch
 
-    from support import synthetic_weights
+    from support.models import synthetic_weights
     from video_features import load
     from video_features.cli.demo import packaged_video
     from video_features.media import iter_frames, open_source

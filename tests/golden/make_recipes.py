@@ -38,7 +38,7 @@ from torch import Tensor, nn
 
 from golden.make_resnet3d import filled, unpacked
 from golden.make_videomae_v2 import transform_of
-from support import published_forms, synthetic_weights
+from support.models import published_forms, synthetic_weights
 from video_features.cli.demo import packaged_video
 
 sys.path.append(str(Path(__file__).parents[2] / "benchmarks"))

@@ -27,7 +27,7 @@ from torch import Tensor, nn
 
 from golden.make_recipes import EVERY, HERE, cut
 from golden.make_resnet3d import unpacked
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features.cli.demo import packaged_video
 
 REPOSITORY = "v-iashin+video_features"

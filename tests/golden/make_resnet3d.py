@@ -10,7 +10,7 @@ MIRROR holds a git repository `OWNER+NAME/repo` for each of these:
     GowthamGottimukkala/I3D_Feature_Extraction_resnet  4cd6a1d98160   features of frames
 
 Their code runs unchanged but for what needs a GPU, a file or a library that is gone. It needs fvcore, yacs, iopath and
-simplejson. All networks have stand-in weights, see `tests/support/synthetic_weights.py`.
+simplejson. All networks have stand-in weights, see `tests/support/models/synthetic_weights.py`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ import numpy as np
 import PIL.Image
 import torch
 
-from support import published_forms, synthetic_weights
+from support.models import published_forms, synthetic_weights
 from video_features.cli.demo import packaged_video
 from video_features.media import iter_frames, open_source
 

@@ -26,7 +26,7 @@ from video_features.cli.demo import packaged_video
 def main(checkout: str) -> None:
     sys.path += [checkout, str(Path(__file__).parents[1])]
     sys.modules["classy_vision.models"] = Mock()  # imported there, but only used for other backbones
-    from support import synthetic_weights
+    from support.models import synthetic_weights
 
     model = importlib.import_module("sscd.models.model").Model("TV_RESNET50", 512, 3.0).eval()
     shapes = {name: list(tensor.shape) for name, tensor in model.state_dict().items()}

@@ -7,7 +7,7 @@ The code also needs `pip install einops omegaconf`.
 `synchformer_keys.json`: the names and shapes of the published checkpoint, of the visual encoder and of the other parts.
     They come from the whole model of SYNCHFORMER, built from `configs/sync.yaml`: MMAudio published its state as it is
     (`mmaudio/ext/synchformer/synchformer.py`). They take 949.8 MB in float32, and the published file has 907 MiB.
-`synchformer.npz`: rows of MMAudio's own encoder, on stand-in weights (`tests/support/synthetic_weights.py`)
+`synchformer.npz`: rows of MMAudio's own encoder, on stand-in weights (`tests/support/models/synthetic_weights.py`)
     network   (1, 8, 768), of `standin.network_input("synchformer", (1, 3, 16, 224, 224), -1, 1)`
     bikes     (2, 8, 768), of the first 24 frames of `bikes.mp4`, by `VideoDataset.sync_transform` and
               `FeaturesUtils.encode_video_with_sync`
@@ -59,7 +59,7 @@ def record_rows(mmaudio: Path) -> None:
     from mmaudio.ext.synchformer import Synchformer
     from mmaudio.model.utils.features_utils import FeaturesUtils
 
-    from support import synthetic_weights
+    from support.models import synthetic_weights
 
     network = Synchformer().eval()
     network.load_state_dict(synthetic_weights.state_dict("synchformer", "visual_encoder"))

@@ -49,7 +49,7 @@ def transform_of(script: Path) -> Any:
 
 def main(checkout: Path) -> None:
     sys.path[:0] = [str(HERE.parent), str(checkout / "models")]
-    from support import synthetic_weights
+    from support.models import synthetic_weights
 
     authors = importlib.import_module("modeling_finetune")
 

@@ -14,7 +14,7 @@ import pyarrow.parquet
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_audio, write_video
+from support.media.media_files import gray_frames, write_audio, write_video
 from video_features import SettingsError, load, read_list
 from video_features.cli.main import cli
 from video_features.inputs.segment_tables import read_segment_table

@@ -19,9 +19,9 @@ import pytest
 from click.testing import CliRunner
 
 import video_features as vf
-from support.archives import write_archive, write_parquet
-from support.media_files import write_video
-from support.servers import serving
+from support.media.archives import write_archive, write_parquet
+from support.media.media_files import write_video
+from support.mocks.servers import serving
 from support.waiting import wait_until
 from video_features.cli.main import cli
 from video_features.media.archives import archive, base
@@ -327,7 +327,7 @@ def test_npy_of_frames() -> None:
 
 @pytest.mark.slow
 def test_search_and_viewer_read_members(clips: Clips, installed_families: None) -> None:
-    from support import viewer_run
+    from support.outputs import viewer_run
 
     list(vf.extract(write_archive("s.tar.gz", clips), "colour", output="out", device="cpu"))
     assert vf.search("out", like="s.tar.gz/b.mp4@0.1")

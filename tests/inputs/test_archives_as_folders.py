@@ -22,9 +22,9 @@ import pyarrow.parquet as pq
 import pytest
 
 import video_features as vf
-from support.archives import write_archive
-from support.media_files import write_video
-from support.servers import serving
+from support.media.archives import write_archive
+from support.media.media_files import write_video
+from support.mocks.servers import serving
 from video_features.media import identify
 
 pytestmark = pytest.mark.usefixtures("installed_families")

@@ -9,8 +9,8 @@ from typing import Any
 import av
 import pytest
 
-from support.media_files import gray_frames, write_video
-from support.numbered_frames import cut_before
+from support.media.media_files import gray_frames, write_video
+from support.media.numbered_frames import cut_before
 from support.platforms import require
 from video_features import SettingsError, convert, extract, read_list
 from video_features.outputs.segments import SegmentRow, render_segments

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, Video, extract, plan, read_list
 
 SCENES = (

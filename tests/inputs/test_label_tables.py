@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, Video, read_list, read_segment_table
 
 # The columns that describe an observation of a.mp4 (2 s) and b.mp4 (6 s), after BORIS's export_observation.py.

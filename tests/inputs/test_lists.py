@@ -14,14 +14,14 @@ import numpy as np
 import PIL.Image
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import OutputError, SettingsError, Video, extract, plan, read_list
 from video_features.inputs import videos as lists
 from video_features.inputs.videos import Task, collect_videos, iter_tasks
 from video_features.media import identify
 from video_features.media.timeline.segments import Segment
 from video_features.settings import RunSettings
-from video_features.storage.locations import Location, relative_parent
+from video_features.storage.paths.locations import Location, relative_parent
 
 
 @pytest.fixture

@@ -13,13 +13,13 @@ import fsspec
 import pytest
 from click.testing import CliRunner
 
-from support.changing_archive import encode, to_content
-from support.ffmpeg_cli import ffmpeg
-from support.media_files import gray_frames, write_video
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import gray_frames, write_video
 from support.platforms import portable
+from support.stress.changing_archive import encode, to_content
 from video_features import extract, find_duplicates, load_features, open_index
 from video_features.cli.main import cli
-from video_features.inputs.folder_walk import get_scan_coverage
+from video_features.inputs.scanning.folder_walk import get_scan_coverage
 from video_features.inputs.videos import collect_videos
 
 pytestmark = pytest.mark.usefixtures("installed_families")

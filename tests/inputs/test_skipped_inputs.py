@@ -3,7 +3,7 @@
 import PIL.Image
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import plan
 
 pytestmark = pytest.mark.usefixtures("installed_families")

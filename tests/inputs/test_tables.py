@@ -39,7 +39,7 @@ def by_command(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
     """Through the CLI, with a misleading file extension."""
     Path("list.mp4").write_bytes(form.content)
     given: list[Video] = []
-    patch.setattr("video_features.cli.extract.report_dry_run", lambda request: given.extend(request.videos) or 0)
+    patch.setattr("video_features.cli.runs.extract.report_dry_run", lambda request: given.extend(request.videos) or 0)
     args = ["extract", "resnet", "--dry-run", "--file-with-video-paths", "list.mp4"]
     args += [] if form.video_root is None else ["--video-root", form.video_root]
     args += [] if form.source_fps is None else ["--source-fps", str(form.source_fps)]

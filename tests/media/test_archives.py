@@ -8,7 +8,7 @@ from pathlib import Path
 import PIL.Image
 import pytest
 
-from support.media_files import gray_frames
+from support.media.media_files import gray_frames
 from video_features import MediaError
 from video_features.media import open_source
 

@@ -16,15 +16,15 @@ import av
 import numpy as np
 import pytest
 
-from support.ffmpeg_cli import ffmpeg
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Extractor, MediaError, extract, plan
 from video_features.media import AudioChunk, Frame, Identity, MediaSource, open_source
 from video_features.media.audio.audio_track import AudioFileTrack
 from video_features.media.audio.downmix import Downmixer
-from video_features.media.media_file import MediaFile
+from video_features.media.containers.media_file import MediaFile
 from video_features.media.source import iter_samples
-from video_features.media.timestamps import AudioAligner
+from video_features.media.timeline.timestamps import AudioAligner
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.runtimes.thread_pools import get_thread_pools

@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.ffmpeg_cli import needs_ffmpeg
+from support.media.ffmpeg_cli import needs_ffmpeg
 from support.platforms import RGB_ROUNDING
 from video_features import SettingsError, extract, load
 from video_features.media import ReadOptions, iter_samples, open_source

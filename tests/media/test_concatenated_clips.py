@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 from test_segments import moving
 
-from support.joined_clips import Clip, clip, join_in_file, join_in_stream
-from support.media_files import write_video
+from support.media.joined_clips import Clip, clip, join_in_file, join_in_stream
+from support.media.media_files import write_video
 from video_features import MediaError
 from video_features.media import Frame, FramePredicate, iter_frames, open_source
 from video_features.media.timeline.segments import Segment

@@ -1,4 +1,4 @@
-"""Any file from `support/corpus.py` gives complete features or a one-line reason, and the run continues."""
+"""Any file from `support/media/corpus.py` gives complete features or a one-line reason, and the run continues."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ import PIL.Image
 import pytest
 
 import video_features
-from support import corpus
-from support.corpus import Item, Items
+from support.media import corpus
+from support.media.corpus import Item, Items
 from video_features.errors import MediaError, escape_unprintable
 from video_features.media import iter_frames, open_source
 

@@ -10,7 +10,7 @@ import av
 import pytest
 
 import video_features as vf
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features.media import open_source
 
 FPS = Fraction(10)

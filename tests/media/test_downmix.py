@@ -13,8 +13,8 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.ffmpeg_cli import needs_ffmpeg
-from support.media_files import tones
+from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.media_files import tones
 from video_features import SettingsError
 from video_features.media import AudioChunk, iter_samples, open_source
 from video_features.media.audio.downmix import Downmixer, create_downmixer

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.joined_clips import clip, join_in_file
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.joined_clips import clip, join_in_file
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import MediaError, extract, plan
 from video_features.media import iter_frames, iter_samples, open_source
 

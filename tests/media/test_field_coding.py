@@ -12,8 +12,8 @@ import av
 import numpy as np
 import pytest
 
-from support.interlaced import SIDE, h264, mpeg2
-from support.media_files import tones
+from support.media.interlaced import SIDE, h264, mpeg2
+from support.media.media_files import tones
 from video_features import Features, Video, extract, plan
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]

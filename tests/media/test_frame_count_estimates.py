@@ -11,7 +11,7 @@ from typing import Any
 import av
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import extract, plan
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]

@@ -14,8 +14,8 @@ import av
 import numpy as np
 import pytest
 
-from support.ffmpeg_cli import needs_ffmpeg
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Outcome, Video, extract, plan
 from video_features.media.timeline.frame_rates import round_half_away
 

@@ -15,11 +15,11 @@ import pytest
 from av.filter import Graph
 from test_video import MATRICES, with_matrix
 
-from support.ffmpeg_cli import needs_ffmpeg
-from support.media_files import make_reproducible
+from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.media_files import make_reproducible
 from video_features import MediaError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
-from video_features.media.media_file import MediaFile
+from video_features.media.containers.media_file import MediaFile
 from video_features.media.timeline.segments import Segment
 
 Pixels = npt.NDArray[np.uint8]

@@ -1,4 +1,4 @@
-"""A short run of the fuzzer, `support/fuzz.py`, and tests of its parts."""
+"""A short run of the fuzzer, `support/stress/fuzz.py`, and tests of its parts."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import numpy as np
 import pytest
 
 import video_features
-from support.media_files import gray_frames, write_video
-from support.mutations import Packets, boxes, mutated, packets_of, write_sources
+from support.media.media_files import gray_frames, write_video
+from support.media.mutations import Packets, boxes, mutated, packets_of, write_sources
 from video_features import extract
 
 pytestmark = pytest.mark.slow
@@ -32,7 +32,7 @@ def fuzz(*words: object) -> subprocess.CompletedProcess[str]:
         "PYTHONPATH": os.pathsep.join([*map(str, sources), os.environ["PYTHONPATH"]]),
         "OMP_NUM_THREADS": "1",
     }
-    command = [sys.executable, "-m", "support.fuzz", *map(str, words)]
+    command = [sys.executable, "-m", "support.stress.fuzz", *map(str, words)]
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from video_features import MediaError
 from video_features.media import identify, iter_frames, open_source
-from video_features.storage.locations import is_system_file
+from video_features.storage.paths.locations import is_system_file
 
 APPLE_DOUBLE = bytes.fromhex("0005160700020000") + b"Mac OS X".ljust(16) + bytes(4072)
 

@@ -22,8 +22,8 @@ from test_segments import OPEN_GOP, WRITE, extracted, extractor, frames, moving,
 
 import video_features
 from plugins import colour
-from support.media_files import write_video
-from support.servers import serving
+from support.media.media_files import write_video
+from support.mocks.servers import serving
 from video_features import Features, MediaError, SettingsError
 from video_features.extraction.sampling.keyframe_sampler import KeyframeSelector
 from video_features.media import Frame, open_source

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from support.ffmpeg_cli import ffmpeg
+from support.media.ffmpeg_cli import ffmpeg
 from video_features import extract, plan
 
 pytestmark = pytest.mark.usefixtures("installed_families")

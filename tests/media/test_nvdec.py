@@ -18,7 +18,7 @@ from test_segments import written
 from test_video import MATRICES, with_matrix
 from test_yuv_planes import FULL, assert_converted_alike, read, write
 
-from support.simulated_nvdec import FakeGpuContext
+from support.mocks.simulated_nvdec import FakeGpuContext
 from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
 from video_features.media import Frame, ReadOptions, iter_samples, open_source

@@ -29,7 +29,7 @@ from test_video import MATRICES, with_matrix
 from test_yuv_planes import read
 from torch.utils.dlpack import from_dlpack
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 
 pytestmark = pytest.mark.slow
 

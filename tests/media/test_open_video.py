@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from PIL import Image
 
-from support.archives import write_archive
-from support.media_files import make_reproducible, tones, write_audio
-from support.numbered_frames import numbered, read_index
+from support.media.archives import write_archive
+from support.media.media_files import make_reproducible, tones, write_audio
+from support.media.numbered_frames import numbered, read_index
 from video_features import MediaError, Video, open_video
 
 FORMS = {
@@ -157,7 +157,7 @@ def test_late_audio_stays_aligned_with_the_frames(tmp_path):
 
 
 def test_request_beyond_the_memory_limit_decodes_nothing(path, monkeypatch):
-    monkeypatch.delattr("video_features.media.media_file.MediaFile.samples")
+    monkeypatch.delattr("video_features.media.containers.media_file.MediaFile.samples")
     with open_video(path, memory_limit="1MB") as video, pytest.raises(MediaError, match=r"200 frames .* 1\.2 MB"):
         video.get_frames_at([0] * 200)
 

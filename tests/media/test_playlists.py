@@ -12,8 +12,8 @@ import fsspec
 import numpy as np
 import pytest
 
-from support.media_files import gray_frames, tones, write_audio
-from support.servers import Clock, Request, serving
+from support.media.media_files import gray_frames, tones, write_audio
+from support.mocks.servers import Clock, Request, serving
 from video_features import MediaError, extract, load, plan
 from video_features.media import iter_frames, iter_samples, open_source
 

@@ -14,10 +14,11 @@ import fsspec
 import pytest
 from fsspec.implementations.memory import MemoryFile
 
-from support.media_files import gray_frames, write_video
-from support.servers import Answer, Clock, Request, serving, set_proxies
+from support.media.media_files import gray_frames, write_video
+from support.mocks.servers import Answer, Clock, Request, serving, set_proxies
 from video_features import MediaError
-from video_features.media import identify, iter_frames, open_source, remote_files
+from video_features.media import identify, iter_frames, open_source
+from video_features.media.sources import remote_files
 from video_features.storage.filesystems import describe_url_error
 
 CHUNK = 1 << 20

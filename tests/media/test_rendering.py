@@ -14,8 +14,8 @@ import pillow_heif
 import pytest
 from PIL import Image, features
 
-from support.corpus import turned
-from support.ffmpeg_cli import ffmpeg
+from support.media.corpus import turned
+from support.media.ffmpeg_cli import ffmpeg
 from video_features import MediaError, SettingsError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.settings import FrameSettings

@@ -11,8 +11,8 @@ from pathlib import Path
 import av
 import pytest
 
-from support.ffmpeg_cli import needs_ffmpeg
-from support.media_files import gray_frames, write_video
+from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.media_files import gray_frames, write_video
 from video_features import extract, plan
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]

@@ -21,7 +21,7 @@ import PIL.Image
 import pytest
 from torch import Tensor, nn
 
-from support.media_files import gray_frames, make_reproducible, tones, write_audio, write_video
+from support.media.media_files import gray_frames, make_reproducible, tones, write_audio, write_video
 from video_features import Extractor, Features, MediaError, SettingsError
 from video_features.extraction import Stream
 from video_features.extraction.extractor import run_extractors

@@ -19,12 +19,12 @@ import pytest
 from test_segments import COUNT, WRITE, extracted, frames, moving, samples, swapped, written
 
 from video_features import Features, MediaError
-from video_features.extraction import pipeline
 from video_features.extraction.extractor import run_extractors
+from video_features.extraction.pipelines import feature_pipeline
 from video_features.extraction.sampling.frame_sampler import FrameSampler
 from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import identify, iter_frames, open_source
-from video_features.media.media_file import MediaFile
+from video_features.media.containers.media_file import MediaFile
 from video_features.media.seeking import sparse_decoding as skipping
 from video_features.media.seeking.packet_index import PacketIndex, get_packet_index
 from video_features.media.seeking.sparse_decoding import PacketRun, plan_packet_runs
@@ -121,7 +121,7 @@ def extracted_fully(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[Featu
 
     def whole(*given: Any) -> list[Features]:
         with monkeypatch.context() as patch:
-            patch.setattr(pipeline, "build_frame_filter", lambda samplers: None)
+            patch.setattr(feature_pipeline, "build_frame_filter", lambda samplers: None)
             return extracted(*given)
 
     return whole

@@ -18,8 +18,8 @@ import numpy as np
 import pytest
 from av.stream import Disposition
 
-from support.ffmpeg_cli import needs_ffmpeg
-from support.media_files import tones
+from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.media_files import tones
 from video_features import MediaError, SettingsError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 

@@ -12,7 +12,7 @@ import PIL.Image
 import PIL.TiffImagePlugin
 import pytest
 
-from support.servers import serving
+from support.mocks.servers import serving
 from video_features import MediaError, extract, plan
 from video_features.media import identify, iter_frames, open_source
 

@@ -11,7 +11,7 @@ import av
 import numpy as np
 import pytest
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Extractor, MediaError, align, extract, load
 from video_features.media import iter_samples, open_source
 from video_features.models.base import VideoModel

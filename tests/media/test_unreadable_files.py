@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from test_video import faststart
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import OutputError, extract
 from video_features.cli.main import cli
 

@@ -23,11 +23,11 @@ import PIL.Image
 import pytest
 from av.video.reformatter import Colorspace
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from support.platforms import is_allowed_name
 from video_features import MediaError
 from video_features.media import Frame, iter_frames, open_source
-from video_features.media.timestamps import PresentationClock
+from video_features.media.timeline.timestamps import PresentationClock
 
 
 def read(path: object, **options: object) -> list[Frame]:

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.media_files import tones, write_audio
+from support.media.media_files import tones, write_audio
 from support.platforms import is_older
 from video_features import MediaError
 from video_features.media import iter_samples, open_source

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.media_files import tones
+from support.media.media_files import tones
 from video_features import MediaError, plan
 from video_features.media import identify, iter_samples, open_source
 from video_features.media.formats import wav

@@ -15,9 +15,9 @@ import av
 import numpy as np
 import pytest
 
-from support import corpus
-from support.media_files import gray_frames, tones, write_audio, write_video
-from support.mutations import boxes
+from support.media import corpus
+from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.media.mutations import boxes
 from video_features import Features, Outcome, extract, plan
 
 pytestmark = pytest.mark.usefixtures("installed_families")

@@ -17,8 +17,8 @@ from torchvision.models.video import R2Plus1D_18_Weights
 from torchvision.models.video import s3d as torchvision_s3d
 from torchvision.transforms._presets import VideoClassification
 
-from support import synthetic_weights
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.models import synthetic_weights
 from video_features import SettingsError, WeightsError, extract, load
 from video_features.media import iter_frames, open_source
 from video_features.models import i3d, r21d, s3d, torchvision_video

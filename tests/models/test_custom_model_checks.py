@@ -14,7 +14,7 @@ from test_custom_models import COLOR, CPU, FRAMES, MEANS, PIXELS, assert_close, 
 from torch import nn
 from torchvision.transforms import v2
 
-from support.media_files import write_audio
+from support.media.media_files import write_audio
 from video_features import SettingsError, load, load_features, plan
 
 project = custom.project

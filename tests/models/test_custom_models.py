@@ -18,7 +18,7 @@ from torchvision import transforms
 from torchvision.models.video import R3D_18_Weights
 from torchvision.transforms import v2
 
-from support.media_files import write_audio
+from support.media.media_files import write_audio
 from video_features import SettingsError, extract, load, load_features, plan, status
 from video_features.cli import reference
 from video_features.cli.main import cli

@@ -10,9 +10,9 @@ import PIL.Image
 import pytest
 import torch
 
-from support.media_files import tones, write_audio
-from support.pooling import check_pooled_norm
-from support.random_checkpoints import SMALL, save_random
+from support.media.media_files import tones, write_audio
+from support.models.pooling import check_pooled_norm
+from support.models.random_checkpoints import SMALL, save_random
 from video_features import SettingsError, embed_text, extract, load, search
 from video_features.media import iter_samples, open_source
 

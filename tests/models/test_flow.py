@@ -23,8 +23,8 @@ from torchvision.models.optical_flow import RAFT, raft_large, raft_small
 from torchvision.utils import flow_to_image
 
 from conftest import Means
-from support import synthetic_weights
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.models import synthetic_weights
 from video_features import Extractor, MediaError, OutputError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli

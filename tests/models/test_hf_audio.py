@@ -17,11 +17,11 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from plugins import command
-from support.media_files import gray_frames, tones, write_audio
-from support.pooling import check_pooled_norm
-from support.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2, small_wavlm
+from support.media.media_files import gray_frames, tones, write_audio
+from support.models.pooling import check_pooled_norm
+from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import SettingsError, WeightsError, embed_text, extract, load
-from video_features.media.media_file import MediaFile
+from video_features.media.containers.media_file import MediaFile
 from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
 transformers = pytest.importorskip("transformers")

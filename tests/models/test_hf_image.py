@@ -17,7 +17,7 @@ import timm
 import torch
 from safetensors.torch import load_file, save_file
 
-from support.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 
 transformers = pytest.importorskip("transformers")

@@ -17,10 +17,10 @@ import torch
 import yaml
 from safetensors.torch import load_file, save_file
 
-from support.media_files import write_video
-from support.pooling import check_pooled_norm
-from support.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2
-from support.servers import Request, serving
+from support.media.media_files import write_video
+from support.mocks.servers import Request, serving
+from support.models.pooling import check_pooled_norm
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
 from video_features.models import hf_video

@@ -16,7 +16,7 @@ from timm.layers.padding import get_same_padding
 from torch import Tensor
 from torch.nn import functional
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import compare, extract, load
 from video_features.cli.main import cli
 from video_features.models.i3d import modeling_i3d

@@ -10,11 +10,11 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
-from support.model_hub import Hub, serving_hub
+from support.media.media_files import gray_frames, write_video
+from support.mocks.model_hub import Hub, serving_hub
 from video_features import SettingsError, extract, list_models, load, plan
-from video_features._utils.model_catalog import ENTRIES, Entry
 from video_features.cli.main import cli
+from video_features.model_info.model_catalog import ENTRIES, Entry
 from video_features.models import registry
 
 pytestmark = pytest.mark.slow

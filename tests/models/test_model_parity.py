@@ -14,7 +14,7 @@ import pytest
 import torch
 
 from golden.make_recipes import small_clip
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features import embed_text, load
 from video_features.extraction import Stream
 from video_features.models import r21d

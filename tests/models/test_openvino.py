@@ -9,7 +9,7 @@ import pytest
 import test_simulated_cuda as every_family
 import torch
 
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features.models.pwc import modeling_pwc as pwc
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU

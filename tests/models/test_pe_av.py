@@ -10,8 +10,8 @@ import numpy.typing as npt
 import pytest
 import torch
 
-from support.media_files import gray_frames, tones, write_audio, write_video
-from support.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from video_features import SettingsError, embed_text, extract, load
 from video_features.media import iter_samples, open_source
 

@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pytest
 
 from golden.make_i3d_flow import flow_of, levels_of
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
 

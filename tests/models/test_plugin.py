@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import extract, list_models, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli

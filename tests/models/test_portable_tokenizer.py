@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from open_clip.tokenizer import HFTokenizer, SimpleTokenizer
 
-from support.random_checkpoints import save_tokenizer
+from support.models.random_checkpoints import save_tokenizer
 from video_features.models._text.portable_tokenizer import convert_open_clip_tokenizer, describe_tokenizer
 from video_features.models.clip.modeling_clip import ClipTextTower
 

@@ -22,9 +22,9 @@ import torch
 from PIL import Image
 from torchvision import models, transforms
 
-from support import synthetic_weights
+from support.mocks.servers import Request, serving, set_proxies
+from support.models import synthetic_weights
 from support.published_figures import SAME_INPUT_TOLERANCE, FeaturesCase, LogitsCase, PinnedFile, main
-from support.servers import Request, serving, set_proxies
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 

@@ -1,4 +1,7 @@
-"""Families run with synthetic checkpoints in the form of the published files; see tests/support/published_forms.py."""
+"""Families run with synthetic checkpoints in the form of the published files.
+
+See tests/support/models/published_forms.py.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,9 @@ import torch
 from click.testing import CliRunner
 from safetensors.torch import save_file
 
-from support import published_forms, synthetic_weights
-from support.media_files import tones, write_audio
-from support.model_hub import Hub, serving_hub
+from support.media.media_files import tones, write_audio
+from support.mocks.model_hub import Hub, serving_hub
+from support.models import published_forms, synthetic_weights
 from video_features import load, load_features
 from video_features.cli.main import cli
 from video_features.models.clip import modeling_clip

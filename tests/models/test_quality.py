@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 from PIL import Image, ImageFilter
 
-from support.ffmpeg_cli import ffmpeg
-from support.synthetic_footage import Frames, film, photo, with_bars
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.synthetic_footage import Frames, film, photo, with_bars
 from video_features import SettingsError, extract, load, load_features, plan
 from video_features.extraction.extractor import run_extractors
 from video_features.media import open_source

@@ -15,7 +15,7 @@ import timm
 import torch
 import transformers
 
-from support.media_files import tones, write_audio
+from support.media.media_files import tones, write_audio
 from video_features import WeightsError, embed_text, load
 
 pytestmark = [pytest.mark.slow, pytest.mark.downloads, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]

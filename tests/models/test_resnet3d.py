@@ -20,8 +20,8 @@ import pytest
 import torch
 
 from golden.make_resnet3d import HERO_FRAMES, I3D_FRAMES
-from support import synthetic_weights
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.models import synthetic_weights
 from video_features import Extractor, SettingsError, WeightsError, load
 from video_features.extraction import WithHead
 from video_features.media import iter_frames, open_source

@@ -15,16 +15,16 @@ import test_pe_av
 import torch
 
 from docs.doc_examples import Runner
-from support.edited_film import edited, small_frames
-from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
-from support.media_files import tones, write_audio, write_video
-from support.memoized_models import memoize_by_input
+from support.media.edited_film import edited, small_frames
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.media_files import tones, write_audio, write_video
+from support.models.memoized_models import memoize_by_input
 from support.platforms import require
 from video_features import convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
-from video_features.extraction.stream_model import StreamModel
+from video_features.extraction.inference.model_host import ModelHost
 from video_features.media import ReadOptions, open_source
-from video_features.media.media_file import MediaFile
+from video_features.media.containers.media_file import MediaFile
 from video_features.media.rendering.frame_converter import shrink_to_rgb
 from video_features.models import registry
 from video_features.models.shots import modeling_shots
@@ -160,19 +160,19 @@ def test_no_clip_of_any_family_crosses_a_cut(
     tmp_path: Path, hf_video: Any, pe_av: Path, embeddinggemma: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Models whose weights would be downloaded output zeros: only the timestamps matter."""
-    on, weights = StreamModel.load, StreamModel.local_weights.func
+    on, weights = ModelHost.load, ModelHost.local_weights.func
     real = {"shots": {}, "hf_video": {"model": str(hf_video("vjepa2"))}, "pe_av": {"model": str(pe_av)}}
     real["embeddinggemma"] = {"model": str(embeddinggemma), "modality": "both"}
 
-    def put_on(runner: StreamModel, placement: Any, key: str) -> None:
+    def put_on(runner: ModelHost, placement: Any, key: str) -> None:
         runner.model = Runner(runner.stream, placement)
         if runner.stream.key in real:
             on(runner, placement, key)
 
-    monkeypatch.setattr(StreamModel, "load", put_on)
+    monkeypatch.setattr(ModelHost, "load", put_on)
     none = LocalWeights(Path("none.pth"), "0" * 64, Weights())
     monkeypatch.setattr(
-        StreamModel,
+        ModelHost,
         "local_weights",
         property(lambda runner: weights(runner) if runner.stream.key in real else none, lambda *_: None),
     )

@@ -21,10 +21,11 @@ from torch.nn.functional import grid_sample
 from torchvision.models import get_model
 from torchvision.models.video import SwinTransformer3d
 
-from support import synthetic_weights
-from support.simulated_cuda import GPU, simulated_cuda
+from support.mocks.simulated_cuda import GPU, simulated_cuda
+from support.models import synthetic_weights
 from video_features import Extractor, load, models
-from video_features.extraction import Stream, WithHead, device_check
+from video_features.extraction import Stream, WithHead
+from video_features.extraction.probing import device_check
 from video_features.models.raft import modeling_raft as raft
 from video_features.models.registry import NOT_FAMILIES
 from video_features.runtimes.base import Placement
@@ -187,7 +188,7 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
     outputs, run_batch = {}, device_check._run_batch
     monkeypatch.setattr(device_check, "_run_batch", run_on_gpu_only)
     monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
-    monkeypatch.setattr("video_features.extraction.device_check.write_cache_entry", lambda *_: None)
+    monkeypatch.setattr("video_features.extraction.probing.device_check.write_cache_entry", lambda *_: None)
     with simulated_cuda():
         assert extractor._find_device_fault(GPU) is None
 

@@ -21,11 +21,9 @@ import pytest
 import soxr
 import torch
 
-from support.ffmpeg_cli import ffmpeg
-from support.media_files import gray_frames, write_audio
-from support.memoized_models import memoize_by_input
-from support.model_hub import Hub, serving_hub
-from support.spoken_audio import (
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import gray_frames, write_audio
+from support.media.spoken_audio import (
     RATE,
     TEXTS,
     TINY,
@@ -36,6 +34,8 @@ from support.spoken_audio import (
     read_prompt,
     split_words,
 )
+from support.mocks.model_hub import Hub, serving_hub
+from support.models.memoized_models import memoize_by_input
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper

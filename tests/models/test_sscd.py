@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.pooling import check_pooled_norm
-from support.synthetic_weights import GOLDEN
+from support.models.pooling import check_pooled_norm
+from support.models.synthetic_weights import GOLDEN
 from video_features import load
 
 

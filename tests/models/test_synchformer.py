@@ -14,8 +14,8 @@ import pytest
 import torch
 from torchvision.transforms import v2
 
-from support import synthetic_weights
-from support.media_files import write_video
+from support.media.media_files import write_video
+from support.models import synthetic_weights
 from video_features import SettingsError, WeightsError, load, plan
 from video_features.media import iter_frames, open_source
 from video_features.models import synchformer

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint
+from support.models.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint
 from video_features import load
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.media_files import tones, write_audio
+from support.media.media_files import tones, write_audio
 from video_features import WeightsError, load
 
 pytestmark = pytest.mark.slow

@@ -19,8 +19,8 @@ import pytest
 import torch
 from click.testing import CliRunner
 
-from support import published_forms, synthetic_weights
-from support.media_files import gray_frames, tones, write_audio
+from support.media.media_files import gray_frames, tones, write_audio
+from support.models import published_forms, synthetic_weights
 from video_features import MediaError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli

@@ -13,9 +13,9 @@ import torch
 from click.testing import CliRunner
 
 import video_features as vf
-from support.archives import write_archive
-from support.media_files import tones, write_audio, write_video
-from support.numbered_frames import cut_before, numbered, read_index
+from support.media.archives import write_archive
+from support.media.media_files import tones, write_audio, write_video
+from support.media.numbered_frames import cut_before, numbered, read_index
 from support.platforms import require
 from video_features.cli.main import cli
 from video_features.models.base import VideoModel

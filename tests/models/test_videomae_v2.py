@@ -14,7 +14,7 @@ import torch
 from torch.nn.functional import interpolate
 
 from golden.make_videomae_v2 import EVERY, SIZES, frames
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features import SettingsError, load
 from video_features.models import videomae_v2
 from video_features.models.videomae_v2 import modeling_videomae_v2 as modeling

@@ -20,11 +20,11 @@ import timm
 import torch
 
 from golden.make_recipes import small_clip
-from support.media_files import tones, write_audio
-from support.random_checkpoints import save_random, save_tokenizer
+from support.media.media_files import tones, write_audio
+from support.models.random_checkpoints import save_random, save_tokenizer
 from video_features import embed_text, load, load_features
 from video_features.analysis.search.text_embeddings import TextEmbedder
-from video_features.extraction.zero_shot import Calibration
+from video_features.extraction.predictions.zero_shot import Calibration
 from video_features.models.loading import build_extractor
 
 transformers = pytest.importorskip("transformers")

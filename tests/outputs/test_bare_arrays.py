@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import extract, status
 from video_features.results import Outcome
 

@@ -21,9 +21,9 @@ import safetensors.torch
 import webdataset
 
 from plugins import colour, command
-from support.packed_datasets import SUFFIXES, check, corner, extracted, files, videos
+from support.mocks.s3_server import s3
+from support.outputs.packed_datasets import SUFFIXES, check, corner, extracted, files, videos
 from support.platforms import filter_formats
-from support.s3_server import s3
 from video_features import (
     OutputError,
     SettingsError,
@@ -49,7 +49,7 @@ LOCAL_AND_S3 = pytest.mark.parametrize(
 
 @pytest.fixture
 def output(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path | str:
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     if request.param == "folder":
         return tmp_path / "out"
     return f"{request.getfixturevalue('s3')}/{tmp_path.name}"

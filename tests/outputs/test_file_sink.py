@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import Features, OutputError, extract
 from video_features.outputs.base import SinkResult
 from video_features.outputs.file_names import ExtraFiles

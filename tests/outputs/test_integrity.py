@@ -22,10 +22,10 @@ import torch
 from click.testing import CliRunner
 
 from plugins import colour
-from support import legacy_formats, legacy_outputs, packed_datasets
-from support.media_files import gray_frames, write_video
-from support.packed_datasets import SUFFIXES, check, videos
-from support.s3_server import delayed, objects, put, s3
+from support.media.media_files import gray_frames, write_video
+from support.mocks.s3_server import delayed, objects, put, s3
+from support.outputs import legacy_formats, legacy_outputs, packed_datasets
+from support.outputs.packed_datasets import SUFFIXES, check, videos
 from video_features import OutputError, convert, extract, iter_features, load_features, status
 from video_features.cli import reference
 from video_features.cli.main import cli
@@ -51,7 +51,7 @@ UNREADABLE: dict[str, Damage] = {
 @pytest.fixture(autouse=True)
 def environment(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
     monkeypatch.chdir(tmp_path_factory.mktemp("videos"))
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
 
 
 def on_s3(*values: Any) -> Any:

@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 
 from plugins import colour
-from support.packed_datasets import check, corner, extracted, videos
-from support.s3_server import s3
+from support.mocks.s3_server import s3
+from support.outputs.packed_datasets import check, corner, extracted, videos
 from video_features import SettingsError, iter_features
 
 __all__ = ["s3"]  # a fixture
@@ -36,7 +36,7 @@ def expected(given: dict[str, np.ndarray]) -> list[tuple[str, int]]:
 def test_vector_search_covers_all_runs(
     place: str, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     output = tmp_path if place == "folder" else f"{request.getfixturevalue('s3')}/{tmp_path.name}"
     given = videos(4)
     extracted(dict(list(given.items())[:2]), output, "lance")

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
-from support.packed_datasets import SUFFIXES, check, extracted, files, videos
+from support.outputs.packed_datasets import SUFFIXES, check, extracted, files, videos
 from video_features import iter_features
 from video_features.outputs.formats import DatasetFormat, VideoArrays, find_format
 

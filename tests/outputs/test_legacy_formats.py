@@ -9,8 +9,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.legacy_formats import FOLDER, FORMATS, settings, videos
-from support.s3_server import put, s3
+from support.mocks.s3_server import put, s3
+from support.outputs.legacy_formats import FOLDER, FORMATS, settings, videos
 from video_features import Features, convert, extract, iter_features, load_features, status
 
 __all__ = ["s3"]
@@ -51,7 +51,7 @@ def check(found: dict[str, Features]) -> None:
 def test_legacy_outputs_are_read_skipped_and_converted(
     format: str, saved: Callable[[str], Path | str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     root = saved(format)
     check({name: load_features(root, video=name) for name in videos()})
     assert sum(1 for _ in iter_features(root, "trouble")) == len(videos())

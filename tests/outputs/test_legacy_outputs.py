@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support import legacy_outputs
+from support.outputs import legacy_outputs
 from video_features import OutputError, extract, status
 from video_features.results import Outcome
 

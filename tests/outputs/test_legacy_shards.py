@@ -1,6 +1,7 @@
 """Shards with a legacy layout are still read.
 
-Commit 4e76200 wrote `tests/golden/datasets`, with `extracted` of tests/support/packed_datasets.py. Never regenerate it.
+Commit 4e76200 wrote `tests/golden/datasets`, with `extracted` of tests/support/outputs/packed_datasets.py.
+Never regenerate it.
 
     colour-….parquet   `videos(2)` with the values of `corner`, as Arrow tensors
     colour-….tar       the same videos, named `__intro` and `__x__`, which are also their keys
@@ -16,7 +17,7 @@ import numpy as np
 import pytest
 
 from plugins import colour
-from support.packed_datasets import check, corner, extracted, videos
+from support.outputs.packed_datasets import check, corner, extracted, videos
 from video_features import convert, iter_features, load_features
 from video_features.weights import Weights
 

@@ -18,10 +18,10 @@ import pytest
 import s3fs
 import torch
 
-from support import legacy_outputs
-from support.media_files import gray_frames, write_video
-from support.packed_datasets import extracted
-from support.s3_server import delete, objects, put, s3
+from support.media.media_files import gray_frames, write_video
+from support.mocks.s3_server import delete, objects, put, s3
+from support.outputs import legacy_outputs
+from support.outputs.packed_datasets import extracted
 from video_features import (
     Features,
     OutputError,

@@ -17,8 +17,8 @@ from aiobotocore.client import AioBaseClient
 from click.testing import CliRunner
 
 from plugins import install
-from support.media_files import gray_frames, write_video
-from support.s3_server import delete, objects, put, s3
+from support.media.media_files import gray_frames, write_video
+from support.mocks.s3_server import delete, objects, put, s3
 from video_features import Features, OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
 from video_features.outputs.file_names import ExtraFiles

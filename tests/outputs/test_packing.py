@@ -17,14 +17,14 @@ import numpy as np
 import pytest
 import s3fs
 
-from support.packed_datasets import SUFFIXES, check, extracted, files, videos
-from support.s3_server import objects, put, s3
+from support.mocks.s3_server import objects, put, s3
+from support.outputs.packed_datasets import SUFFIXES, check, extracted, files, videos
 from video_features import SettingsError, convert, extract, iter_features, load_features, open_index
 from video_features._utils.signals import wait_for_result
 from video_features.outputs.datasets import packer, shard_index
 from video_features.storage.atomic_write import temporary_path
-from video_features.storage.claims import claim_path
 from video_features.storage.local_storage import LocalStorage
+from video_features.storage.locks.claims import claim_path
 from video_features.storage.object_storage import ObjectStorage
 
 __all__ = ["s3"]  # a fixture
@@ -133,7 +133,7 @@ def test_one_folder_has_one_dtype(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
-    from support.media_files import gray_frames, write_video
+    from support.media.media_files import gray_frames, write_video
 
     folder = tmp_path / "in"
     names = ["a.avi", "a/colour.avi", ".hidden.avi", "50% 'off'.avi"]
@@ -169,7 +169,7 @@ def test_features_are_read_while_a_run_packs_them(format: str, tmp_path: Path) -
 
 def test_video_packed_by_another_run_is_not_extracted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In object storage, a run lists the outputs only once."""
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     store, given = f"memory://{tmp_path.name}", videos(4)
     waiting = {name: given[name] for name in ("v2", "v3")}
     extract_without_packing(waiting, store, "parquet")

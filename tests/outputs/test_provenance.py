@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from support import legacy_outputs
+from support.outputs import legacy_outputs
 from video_features.media.timeline.segments import make_segment
 from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata, WeightsMetadata
 from video_features.runner.resume.conflicts import SourceMatch, compare_sources, describe_settings_conflict

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, convert, extract, load_features, plan, status
 from video_features.outputs.formats import find_format, pt
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pandas._libs.parsers import STR_NA_VALUES
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import require
 from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
 from video_features.outputs.segments import parquet, write_segments

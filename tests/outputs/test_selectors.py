@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.metric_sets import write_run
-from support.viewer_run import write_features
+from support.outputs.metric_sets import write_run
+from support.outputs.viewer_run import write_features
 from video_features import (
     MediaError,
     OutputError,
@@ -23,7 +23,7 @@ from video_features import (
     load_features,
     plan,
 )
-from video_features.cli.duplicates import duplicates
+from video_features.cli.analysis.duplicates import duplicates
 from video_features.extraction import Extractor
 from video_features.settings import FeatureSettings
 

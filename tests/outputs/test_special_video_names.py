@@ -8,9 +8,9 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.packed_datasets import SUFFIXES, extracted
+from support.mocks.s3_server import s3
+from support.outputs.packed_datasets import SUFFIXES, extracted
 from support.platforms import is_allowed_name
-from support.s3_server import s3
 from video_features import extract, iter_features, load_features
 from video_features.outputs.datasets import packer
 
@@ -43,7 +43,7 @@ def test_every_video_keeps_its_own_features(
     request: pytest.FixtureRequest,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     monkeypatch.setattr(
         packer, "MAX_SHARD_VIDEOS", 2
     )  # `a*` is packed and its file removed while `ab` is still unpacked

@@ -18,8 +18,8 @@ import safetensors.numpy
 
 from plugins import command
 from plugins.dictation import SILENCE, VOCABULARY
+from support.media.transcripts import dictation, install_dictation, write_dictation
 from support.platforms import require
-from support.transcripts import dictation, install_dictation, write_dictation
 from video_features import (
     OutputError,
     Video,

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import native
 from video_features import OutputError, SettingsError, Video, extract, load_features
 from video_features.cli.main import cli

@@ -6,9 +6,9 @@ from itertools import islice
 import numpy as np
 import pytest
 
-from support.media_files import write_video
-from support.synthetic_weights import GOLDEN
-from support.x86_colors import convert_as_on_x86
+from support.media.media_files import write_video
+from support.media.x86_colors import convert_as_on_x86
+from support.models.synthetic_weights import GOLDEN
 from video_features import load
 from video_features.media import ReadOptions, iter_frames, iter_samples, open_source
 from video_features.media.rendering.frame_converter import FrameConverter

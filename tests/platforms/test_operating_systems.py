@@ -15,8 +15,8 @@ import numpy as np
 import pytest
 
 from plugins import command, install
-from support.archives import write_archive
-from support.media_files import write_video
+from support.media.archives import write_archive
+from support.media.media_files import write_video
 from support.waiting import wait_until
 from video_features import cut, extract, iter_features, load_features, status
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Features, SettingsError, align, extract, iter_features
 
 NAN = np.nan

@@ -16,8 +16,8 @@ from click.testing import CliRunner
 from PIL import Image
 
 import video_features as vf
-from support.media_files import write_video
-from support.viewer_run import run, text_encoder, write_features
+from support.media.media_files import write_video
+from support.outputs.viewer_run import run, text_encoder, write_features
 from video_features.cli.main import cli
 
 __all__ = ["run", "text_encoder"]

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.packed_datasets import extracted
+from support.outputs.packed_datasets import extracted
 from video_features import Features, SettingsError, Video, convert, extract, iter_features, load, load_features
 from video_features.results import ClassScore, Prediction
 from video_features.results.lazy_arrays import DeferredArray, LazyArrays

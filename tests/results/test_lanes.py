@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.transcripts import make_transcript
+from support.media.transcripts import make_transcript
 from video_features import Features, Prediction
 from video_features.results import ClassScore
 from video_features.results.lanes import LaneBuilder

@@ -7,7 +7,7 @@ from itertools import accumulate, pairwise
 
 import pytest
 
-from support.transcripts import make_transcript
+from support.media.transcripts import make_transcript
 from video_features import SettingsError
 from video_features.results.transcript import join_words, split_cues, split_sentences, strip_spacing
 

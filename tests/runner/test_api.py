@@ -18,9 +18,9 @@ import torch
 
 import video_features
 from golden.make_recipes import small_clip
-from support import synthetic_weights
-from support.media_files import gray_frames, write_video
-from support.terminal import Terminal
+from support.media.media_files import gray_frames, write_video
+from support.mocks.terminal import Terminal
+from support.models import synthetic_weights
 from video_features import Features, MediaError, SettingsError, extract, list_models, load
 from video_features.media import iter_frames, open_source
 from video_features.models import clip as clip_family
@@ -188,7 +188,7 @@ def test_extraction_total(bikes: Path) -> None:
 def test_several_features_decode_each_video_once(
     tmp_path: Path, synthetic_checkpoint: Callable[[str, str], Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from video_features.media.media_file import MediaFile
+    from video_features.media.containers.media_file import MediaFile
 
     decodings: list[str] = []
     samples = MediaFile.samples

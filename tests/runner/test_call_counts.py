@@ -10,16 +10,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from support.file_calls import record_path_calls
-from support.killing import make_videos
-from support.s3_server import delayed, s3
+from support.mocks.file_calls import record_path_calls
+from support.mocks.s3_server import delayed, s3
+from support.stress.killing import make_videos
 from video_features import extract
 from video_features.results import Outcome
 from video_features.runner import scheduler
 from video_features.runner.engines.base import Executor, Observer
 from video_features.runner.engines.local_executor import create_local_executor
 from video_features.runner.video_processor import WorkerConfig
-from video_features.storage.claims import ClaimManager
+from video_features.storage.locks.claims import ClaimManager
 
 __all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families")

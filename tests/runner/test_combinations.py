@@ -17,8 +17,8 @@ import PIL.Image
 import pytest
 
 from plugins import colour
-from support.media_files import tones, write_audio, write_video
-from support.numbered_frames import cut_before, numbered, read_index
+from support.media.media_files import tones, write_audio, write_video
+from support.media.numbered_frames import cut_before, numbered, read_index
 from support.platforms import filter_formats
 from video_features import SettingsError, Video, extract, load_features, plan
 from video_features.extraction import Window

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, WeightsError, load, plan
 from video_features.cli.main import cli
 from video_features.extraction.sampling.frame_sampler import FrameSampler

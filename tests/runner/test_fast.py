@@ -9,9 +9,9 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import write_video
-from support.random_checkpoints import save_random
-from support.simulated_bf16 import simulated_bf16_cpu
+from support.media.media_files import write_video
+from support.mocks.simulated_bf16 import simulated_bf16_cpu
+from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
 from video_features.runner import progress

@@ -11,11 +11,11 @@ import av
 import pytest
 from click.testing import CliRunner
 
-from support import file_systems
-from support.changing_archive import encode, to_content
-from support.file_calls import fail_to_read, make_read_only
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.mocks import file_systems
+from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import skip_on_windows
+from support.stress.changing_archive import encode, to_content
 from video_features import (
     OutputError,
     Video,
@@ -31,7 +31,7 @@ from video_features import (
 )
 from video_features.cli.main import cli
 from video_features.inputs.videos import Task
-from video_features.storage.claims import claim_path
+from video_features.storage.locks.claims import claim_path
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -39,7 +39,7 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 @pytest.fixture(autouse=True)
 def root(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("video_features.outputs.readers.catalog.MIN_LOCAL_OUTPUTS", 0)
+    monkeypatch.setattr("video_features.outputs.readers.caching.catalog.MIN_LOCAL_OUTPUTS", 0)
     return tmp_path.resolve()
 
 

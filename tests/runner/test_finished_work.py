@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from torch import nn
 
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import extract
 from video_features.models.base import VideoModel
 from video_features.runner.progress import ProgressObserver

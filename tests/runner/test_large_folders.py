@@ -12,13 +12,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.file_calls import record_path_calls
-from support.media_files import write_video
-from support.s3_server import delayed, s3
+from support.media.media_files import write_video
+from support.mocks.file_calls import record_path_calls
+from support.mocks.s3_server import delayed, s3
 from video_features import extract, iter_features, load_features, open_index, search, status
-from video_features.outputs.readers import catalog, discovery, output_listing
-from video_features.outputs.readers.catalog_entry import CatalogEntry
-from video_features.storage.disk_cache import cache_folder
+from video_features.outputs.readers.caching import catalog
+from video_features.outputs.readers.caching.catalog_entry import CatalogEntry
+from video_features.outputs.readers.layouts import discovery
+from video_features.outputs.readers.videos import output_listing
+from video_features.storage.caches.disk_cache import cache_folder
 
 __all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families")

@@ -12,8 +12,8 @@ import PIL.Image
 import pytest
 
 from plugins import colour, loudness
-from support.legacy_readings import FOLDER
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.outputs.legacy_readings import FOLDER
 from video_features import extract, load_features
 
 pytestmark = pytest.mark.usefixtures("installed_families")

@@ -12,8 +12,8 @@ import pytest
 from PIL import Image
 
 from plugins import colour
-from support.changing_archive import encode, to_content
 from support.platforms import portable
+from support.stress.changing_archive import encode, to_content
 from video_features import extract, load_features, open_index, status
 from video_features.analysis.classification.labels import read_labels
 

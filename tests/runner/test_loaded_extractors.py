@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from torch import nn
 
 from plugins import colour
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, embed_text, extract, load, load_features, plan
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform

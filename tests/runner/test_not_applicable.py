@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, tones, write_audio, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import extract, plan, status
 from video_features.cli.main import cli
 from video_features.viewer.folder_contents import FolderContents

@@ -13,7 +13,7 @@ import pytest
 from torch import nn
 
 from plugins import colour
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import compare, extract
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from support.terminal import Terminal
+from support.mocks.terminal import Terminal
 from video_features import Video
 from video_features.inputs.videos import Task
 from video_features.results import Outcome

@@ -12,14 +12,14 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support import transparent_models
-from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
-from support.media_files import gray_frames, write_video
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.media_files import gray_frames, write_video
+from support.models import transparent_models
 from video_features import extract, load, plan, read_list
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.models.clip import Clip
-from video_features.outputs.readers import sidecar_outputs
+from video_features.outputs.readers.layouts import sidecar_outputs
 from video_features.settings import FrameSettings, setting
 
 

@@ -21,11 +21,11 @@ import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.waiting import wait_until
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
-from video_features.extraction.stream_model import StreamModel
+from video_features.extraction.inference.model_host import ModelHost
 from video_features.inputs.videos import collect_videos, iter_tasks
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
@@ -34,7 +34,7 @@ from video_features.outputs.run_log import RunLog
 from video_features.results import Outcome
 from video_features.settings import RunSettings
 from video_features.storage.atomic_write import temporary_path
-from video_features.storage.claims import Claim, ClaimManager, claim_path, lease_path
+from video_features.storage.locks.claims import Claim, ClaimManager, claim_path, lease_path
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -122,7 +122,7 @@ def test_finished_videos_are_skipped_without_loading_a_model(
     def fail_on_load(*_: object) -> None:
         raise AssertionError("no model may be loaded")
 
-    monkeypatch.setattr(StreamModel, "load", fail_on_load)
+    monkeypatch.setattr(ModelHost, "load", fail_on_load)
     assert statuses(run(videos, tmp_path, batch_size=2)) == ["skipped"] * 3
 
 

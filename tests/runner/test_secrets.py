@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
-from support.servers import Request, serving
+from support.media.media_files import gray_frames, write_video
+from support.mocks.servers import Request, serving
 from video_features import Video, extract, load, plan, status
 from video_features.cli.main import cli, main
 from video_features.errors import MediaError, one_line_message, redact_location, redact_urls
-from video_features.media import remote_files
-from video_features.storage.locations import to_stored_location
+from video_features.media.sources import remote_files
+from video_features.storage.paths.locations import to_stored_location
 
 SECRET = re.compile(r"S3CR3T|\bme[:@]", re.IGNORECASE)
 QUERY = "X-Amz-Credential=S3CR3T%2F1&X-Amz-Signature=S3CR3T"

@@ -15,8 +15,8 @@ import yaml
 from click.testing import CliRunner
 
 from plugins import command, install
-from support.media_files import write_video
-from support.viewer_run import fetch, serving
+from support.media.media_files import write_video
+from support.outputs.viewer_run import fetch, serving
 from video_features import (
     Features,
     Outcome,
@@ -29,9 +29,9 @@ from video_features import (
     plan,
     status,
 )
-from video_features._utils.model_catalog import WELL_KNOWN, Entry
 from video_features.cli.main import cli
-from video_features.media.file_track import FileTrack
+from video_features.media.containers.file_track import FileTrack
+from video_features.model_info.model_catalog import WELL_KNOWN, Entry
 
 pytestmark = [pytest.mark.usefixtures("installed_families"), pytest.mark.slow]
 RED, GREEN, BLUE = "red_1", "red_1.as-green", "Org/blue-1.5"

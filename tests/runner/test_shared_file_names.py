@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from support.changing_archive import encode, to_content
+from support.stress.changing_archive import encode, to_content
 from video_features import load_features, open_index
 from video_features.cli.main import cli
 

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from plugins import colour, command, install
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import VideoFeaturesError, extract
 from video_features.cli.main import cli
 from video_features.results import Outcome

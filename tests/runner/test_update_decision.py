@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.file_calls import fail_to_read
+from support.mocks.file_calls import fail_to_read
 from video_features import Features, OutputError
 from video_features.outputs.base import Sink, SinkResult
 from video_features.outputs.file_names import ExtraFiles

@@ -22,11 +22,11 @@ from click.testing import CliRunner, Result
 from torch.nn import Identity
 
 from plugins import colour
-from support import changing_archive
-from support.changing_archive import encode, to_content
-from support.file_calls import fail_to_read, make_read_only
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import portable
+from support.stress import changing_archive
+from support.stress.changing_archive import encode, to_content
 from video_features import (
     Outcome,
     OutputError,
@@ -42,7 +42,7 @@ from video_features.cli.main import cli
 from video_features.errors import WriteError
 from video_features.extraction import WithHead
 from video_features.inputs.videos import Task
-from video_features.media import fingerprint, sample_digest
+from video_features.media.identification import fingerprint, sample_digest
 from video_features.outputs.datasets import dataset
 from video_features.viewer.folder_contents import FolderContents
 

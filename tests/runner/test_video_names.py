@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features import Video, extract, status
 from video_features.cli.main import cli
 from video_features.errors import escape_unprintable

@@ -14,7 +14,7 @@ from video_features.extraction import WithHead
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
-from video_features.storage.disk_cache import cache_folder, torch_hub_folder
+from video_features.storage.caches.disk_cache import cache_folder, torch_hub_folder
 
 pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 

@@ -21,7 +21,7 @@ from torch import nn
 
 from support import cuda_stub
 from support.cuda_stub import Counters, get_own_counters
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import load
 from video_features._utils.process import mark_as_own_process
 from video_features.extraction import WithHead

@@ -14,7 +14,7 @@ import pytest
 import torch
 from torch import nn
 
-from support.media_files import write_video
+from support.media.media_files import write_video
 from support.waiting import wait_until
 from video_features import extract, load, load_features
 from video_features.extraction import WithHead
@@ -23,7 +23,7 @@ from video_features.runtimes.devices import CPU
 from video_features.runtimes.input_forecast import InputForecast
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.runtimes.openvino_cache import LOCK_FOLDER, OpenVinoCache
-from video_features.storage.disk_cache import cache_folder
+from video_features.storage.caches.disk_cache import cache_folder
 
 pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 
@@ -67,7 +67,7 @@ def test_forecast_after_four_of_ten_queued_inputs(num_run_videos, progress, rema
 @pytest.mark.slow
 @pytest.mark.parametrize(("lengths", "num_conversions"), [([100], 0), ([20, 20, 100], 0), ([100, 100], 1), ([300], 1)])
 def test_run_converts_only_if_more_than_128_frames_are_left(lengths, num_conversions, tmp_path, monkeypatch):
-    monkeypatch.setattr("video_features.extraction.pipeline.REPORT_EVERY_SECONDS", -1)
+    monkeypatch.setattr("video_features.extraction.pipelines.feature_pipeline.REPORT_EVERY_SECONDS", -1)
     model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
     random = np.random.default_rng(0)
     videos = [
@@ -182,7 +182,7 @@ def test_command_converts_in_the_background(carphone, tmp_path):
 
 @pytest.mark.slow
 def test_no_call_of_a_loaded_extractor_converts(monkeypatch):
-    monkeypatch.setattr("video_features.extraction.stream_model.FIRST_RUN_FRAMES", 1)
+    monkeypatch.setattr("video_features.extraction.inference.model_host.FIRST_RUN_FRAMES", 1)
     monkeypatch.delattr(torch.export, "export")  # only another process can convert the model
     frames = np.random.default_rng(0).integers(0, 256, (2, 8, 8, 3), np.uint8)
     extractor = load(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), device="cpu", runtime="auto")

@@ -22,7 +22,7 @@ import torch
 from openvino import Core
 from torch import Tensor, nn
 
-from support.media_files import write_video
+from support.media.media_files import write_video
 from support.platforms import is_older
 from video_features import SettingsError, WeightsError, extract, load
 from video_features.extraction import WithHead
@@ -33,7 +33,7 @@ from video_features.runtimes.model_runner import ModelRunner, create_runtime, re
 from video_features.runtimes.openvino import OpenVinoRuntime
 from video_features.runtimes.pytorch import TorchRuntime, to_channels_last
 from video_features.runtimes.thread_pools import plan_concurrency
-from video_features.storage.disk_cache import cache_folder, short_hash
+from video_features.storage.caches.disk_cache import cache_folder, short_hash
 
 CPU = Placement(Device("cpu"))
 LITE0 = {"model": "tf_efficientnet_lite0"}

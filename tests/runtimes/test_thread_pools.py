@@ -12,13 +12,13 @@ import pytest
 import torch
 
 import video_features
-from video_features.extraction.batching import Batcher
+from video_features.extraction.inference.batching import Batcher
 from video_features.runtimes import thread_pools
 
 VARIABLES = ("MKL_NUM_THREADS", "OMP_NUM_THREADS")
 COMPARE_WITH_TORCH = """
 import sys
-from video_features.extraction.batching import Batcher
+from video_features.extraction.inference.batching import Batcher
 from video_features.runtimes import thread_pools
 found = thread_pools.get_num_cores()
 thread_pools.get_thread_pools()

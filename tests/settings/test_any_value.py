@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from support.media_files import gray_frames, tones, write_audio
+from support.media.media_files import gray_frames, tones, write_audio
 from video_features import MediaError, SettingsError, Video, VideoFeaturesError, WeightsError, extract
 from video_features.inputs.video_lists import read_list
 from video_features.messages import ALIASES

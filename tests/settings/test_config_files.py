@@ -13,12 +13,13 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-from support.media_files import gray_frames, write_video
-from support.s3_server import objects, s3
+from support.media.media_files import gray_frames, write_video
+from support.mocks.s3_server import objects, s3
 from video_features import extract
-from video_features.cli import config, reference
-from video_features.cli.extract import CLI_DEFAULTS
+from video_features.cli import reference
 from video_features.cli.main import cli
+from video_features.cli.runs import config
+from video_features.cli.runs.extract import CLI_DEFAULTS
 from video_features.errors import SettingsError
 from video_features.models import registry
 from video_features.models.base import VideoModel

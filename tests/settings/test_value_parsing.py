@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from video_features import SettingsError
-from video_features.cli import config
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
+from video_features.cli.runs import config
 from video_features.runner.request import Request
 from video_features.settings.parsing import parse_settings
 

@@ -18,8 +18,9 @@ from filelock import FileLock, SoftFileLease, Timeout
 
 from support.platforms import skip_on_windows
 from video_features.errors import WriteError
-from video_features.storage import file_lock, open_storage
-from video_features.storage.claims import ClaimManager, claim_path, hold_claim, lease_path, read_claim_holder
+from video_features.storage import open_storage
+from video_features.storage.locks import file_lock
+from video_features.storage.locks.claims import ClaimManager, claim_path, hold_claim, lease_path, read_claim_holder
 
 
 def test_claim_names_its_process_until_it_is_released(tmp_path: Path) -> None:
@@ -59,7 +60,7 @@ def test_legacy_claim_is_taken_over(tmp_path: Path) -> None:
 
 def test_briefly_empty_claim_is_not_taken_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Mock(wraps=time)
-    monkeypatch.setattr("video_features.storage.claims.time", clock)
+    monkeypatch.setattr("video_features.storage.locks.claims.time", clock)
     sidecar = tmp_path / "f" / "a_f.json"
     path = claim_path(tmp_path, sidecar)
     path.parent.mkdir(parents=True)
@@ -104,7 +105,7 @@ def test_process_that_has_lost_its_lease_takes_a_new_one(tmp_path: Path, monkeyp
     first, second = (tmp_path / "f" / f"{name}_f.json" for name in "ab")
     assert ours.claim([first]) is not None
     lease_path(tmp_path, first).unlink()  # as if this process had been suspended, and another had counted it as ended
-    monkeypatch.setattr("video_features.storage.leases.time", SimpleNamespace(time=lambda: time.time() + 61))
+    monkeypatch.setattr("video_features.storage.locks.leases.time", SimpleNamespace(time=lambda: time.time() + 61))
     claim = ours.claim([second])
     assert claim is not None and others.claim([second]) is None
     claim.release()

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 import torch
 
-from video_features.storage import disk_cache
-from video_features.storage.disk_cache import cache_folder, disk_cached, torch_hub_folder
+from video_features.storage.caches import disk_cache
+from video_features.storage.caches.disk_cache import cache_folder, disk_cached, torch_hub_folder
 
 SOURCE = Path(disk_cache.__file__).parents[2]
 # A module of another package. Each call of `square` adds a line to the file `calls`.
 COUNTED = """
 from pathlib import Path
-from video_features.storage.disk_cache import disk_cached
+from video_features.storage.caches.disk_cache import disk_cached
 
 @disk_cached("a-library")
 def square(number, sign=1):

@@ -8,8 +8,9 @@ from contextlib import AbstractContextManager, ExitStack
 
 import pytest
 
-from support.s3_server import objects, put, s3
-from video_features.storage import folder_lock, open_storage
+from support.mocks.s3_server import objects, put, s3
+from video_features.storage import open_storage
+from video_features.storage.locks import folder_lock
 
 __all__ = ["s3"]
 pytestmark = pytest.mark.slow

@@ -16,15 +16,15 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.packed_datasets import check, extracted, videos
+from support.mocks.s3_server import delayed, objects, put_all, s3
+from support.outputs.packed_datasets import check, extracted, videos
 from support.platforms import IS_WINDOWS, is_allowed_name, press_ctrl_c
-from support.s3_server import delayed, objects, put_all, s3
 from support.waiting import wait_until
 from video_features import OutputError, iter_features
 from video_features.storage import Storage, open_storage, temporary_download
 from video_features.storage.concurrency import map_concurrently
-from video_features.storage.file_lock import file_lock
 from video_features.storage.local_storage import LocalStorage
+from video_features.storage.locks.file_lock import file_lock
 
 __all__ = ["s3"]
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -174,7 +174,7 @@ def test_permission_error_is_not_treated_as_corruption(tmp_path: Path, monkeypat
     given = videos(3)
     extracted(given, tmp_path, "parquet")
     with monkeypatch.context() as refused:
-        refused.setattr("video_features.outputs.readers.catalog._open_catalogs", {})  # as in a new process
+        refused.setattr("video_features.outputs.readers.caching.catalog._open_catalogs", {})  # as in a new process
         refused.setattr(LocalStorage, "open", lambda *_: (_ for _ in ()).throw(PermissionError("Access Denied")))
         with pytest.raises(OutputError, match=r"cannot be read .*Access Denied"):
             extracted(given, tmp_path, "parquet")

@@ -13,8 +13,8 @@ import pytest
 from support.text_forms import READABLE, REFUSED
 from video_features import SettingsError
 from video_features.analysis.search.text_embeddings import _read_queries
-from video_features.cli import config
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
+from video_features.cli.runs import config
 from video_features.settings.recipes import find_recipe
 
 

@@ -21,7 +21,7 @@ from unittest import mock
 
 import numpy as np
 
-from support.reference_outputs import read_reference_output
+from support.outputs.reference_outputs import read_reference_output
 from video_features import load
 from video_features.errors import VideoFeaturesError
 from video_features.extraction.preprocessing.image_transform import ImageTransform

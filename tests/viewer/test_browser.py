@@ -15,9 +15,9 @@ import numpy as np
 import pytest
 
 from plugins.dictation import MARKUP, SILENCE, dictate
-from support.media_files import write_audio
-from support.transcripts import dictation
-from support.viewer_run import HOSTILE, address, run, serving, text_encoder, write_features
+from support.media.media_files import write_audio
+from support.media.transcripts import dictation
+from support.outputs.viewer_run import HOSTILE, address, run, serving, text_encoder, write_features
 from support.waiting import wait_until
 from video_features import convert, extract, read_list
 from video_features.viewer.static_export import export_viewer

@@ -11,7 +11,7 @@ import pytest
 from PIL import Image
 from test_browser import browser, open_page, playwright, pytestmark
 
-from support.viewer_run import address, fetch, run, serving, text_encoder, write_features
+from support.outputs.viewer_run import address, fetch, run, serving, text_encoder, write_features
 
 __all__ = ["address", "browser", "open_page", "pytestmark", "run", "text_encoder"]
 

@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.media_files import write_video
-from support.viewer_run import fetch, serving
+from support.media.media_files import write_video
+from support.outputs.viewer_run import fetch, serving
 from video_features import SettingsError, Video, extract, search
 from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.payloads import ViewerApi

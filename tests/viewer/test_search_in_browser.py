@@ -15,9 +15,9 @@ import numpy as np
 import pytest
 from test_browser import browser, open_page, playwright, pytestmark, wait_for
 
-from support.media_files import write_video
-from support.saved_transcripts import write_transcript
-from support.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder, write_features
+from support.media.media_files import write_video
+from support.outputs.saved_transcripts import write_transcript
+from support.outputs.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder, write_features
 from video_features import read_segment_table, search
 
 __all__ = ["address", "browser", "open_page", "pytestmark", "run", "text_encoder"]

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.viewer_run import fetch, fetch_when_indexed, serving, text_encoder, write_features
+from support.outputs.viewer_run import fetch, fetch_when_indexed, serving, text_encoder, write_features
 from support.waiting import wait_until
 from video_features.storage.local_storage import LocalStorage
 

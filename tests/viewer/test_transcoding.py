@@ -9,8 +9,8 @@ import av
 import numpy as np
 import pytest
 
-from support.ffmpeg_cli import ffmpeg
-from support.viewer_run import write_features
+from support.media.ffmpeg_cli import ffmpeg
+from support.outputs.viewer_run import write_features
 from support.waiting import wait_until
 from video_features.viewer.static_export import export_viewer
 from video_features.viewer.transcoding import PreviewTranscoder, write_preview

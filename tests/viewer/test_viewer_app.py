@@ -23,9 +23,18 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.outputs.viewer_run import (
+    HOSTILE,
+    address,
+    fetch,
+    fetch_when_indexed,
+    run,
+    serving,
+    text_encoder,
+    write_features,
+)
 from support.platforms import is_older
-from support.viewer_run import HOSTILE, address, fetch, fetch_when_indexed, run, serving, text_encoder, write_features
 from video_features import Features, Outcome, OutputError, SettingsError, Video, extract, read_list
 from video_features.analysis.search import queries
 from video_features.outputs.file_names import OutputPaths
@@ -33,7 +42,7 @@ from video_features.outputs.provenance import Provenance
 from video_features.outputs.run_log import RunLog, RunMetadata, outcome_to_log_entry
 from video_features.outputs.segments import SegmentRow, render_segments
 from video_features.settings import RunSettings
-from video_features.storage.claims import ClaimManager
+from video_features.storage.locks.claims import ClaimManager
 from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.payloads import ViewerApi
 from video_features.viewer.static_export import export_viewer

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 import torch
 
-from support.checkpoint_files import write_legacy, write_pytorch_0_3, write_torchscript
+from support.models.checkpoint_files import write_legacy, write_pytorch_0_3, write_torchscript
 from video_features import WeightsError
 from video_features.models import timm as timm_family
 from video_features.weights import read_checkpoint

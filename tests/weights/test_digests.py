@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from support.platforms import IS_WINDOWS
 from video_features import WeightsError
-from video_features.cli.weights import weights
+from video_features.cli.resources.weights import weights
 from video_features.models import registry
 from video_features.storage.file_versions import FINE_TICK_NS
 from video_features.weights import Weights, digests

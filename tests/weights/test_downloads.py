@@ -19,9 +19,9 @@ import pytest
 from click.testing import CliRunner, Result
 from filelock import FileLock
 
-from support.media_files import gray_frames, write_video
-from support.servers import Clock, set_proxies
-from support.terminal import Terminal
+from support.media.media_files import gray_frames, write_video
+from support.mocks.servers import Clock, set_proxies
+from support.mocks.terminal import Terminal
 from video_features import WeightsError
 from video_features.cli.main import cli
 from video_features.models import r21d, registry, s3d

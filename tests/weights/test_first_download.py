@@ -15,10 +15,10 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, tones, write_audio, write_video
-from support.model_hub import ANONYMOUS_WARNING, RESET_SECONDS, SIGNATURE, Hub, files_in, serving_hub
-from support.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2, small_wavlm
-from support.servers import Clock
+from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.mocks.model_hub import ANONYMOUS_WARNING, RESET_SECONDS, SIGNATURE, Hub, files_in, serving_hub
+from support.mocks.servers import Clock
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import WeightsError, embed_text, extract, load
 from video_features.cli.main import cli
 from video_features.models.clip.open_clip_catalog import list_open_clip_models

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from support.model_hub import Hub, serving_hub
+from support.mocks.model_hub import Hub, serving_hub
 from video_features.cli.main import cli
 from video_features.errors import WeightsError
 from video_features.weights import Weights

@@ -18,8 +18,8 @@ import safetensors.torch
 import timm
 import torch
 
-from support import synthetic_weights
-from support.checkpoint_files import write_torchscript
+from support.models import synthetic_weights
+from support.models.checkpoint_files import write_torchscript
 from video_features import WeightsError, load, plan
 from video_features.models.clip import modeling_clip as clip
 from video_features.weights import check_finite, read_checkpoint

@@ -8,8 +8,8 @@ from typing import ClassVar
 import pytest
 from click.testing import CliRunner
 
-from support.model_hub import Hub, serving_hub
-from support.servers import Request
+from support.mocks.model_hub import Hub, serving_hub
+from support.mocks.servers import Request
 from video_features.cli.main import cli
 from video_features.weights.hub_download import download_hub_file, download_if_exists
 

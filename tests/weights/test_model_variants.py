@@ -13,7 +13,7 @@ import timm
 import torch
 from torchvision.models import get_model
 
-from support.synthetic_weights import GOLDEN
+from support.models.synthetic_weights import GOLDEN
 from video_features import WeightsError
 from video_features.models import clip, r21d, raft, resnet, torchvision_video
 from video_features.models import timm as timm_family

@@ -16,9 +16,9 @@ import pytest
 from click.testing import CliRunner, Result
 from huggingface_hub import close_session
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
+from support.mocks.servers import Clock, Request, serving, set_proxies
 from support.platforms import IS_WINDOWS
-from support.servers import Clock, Request, serving, set_proxies
 from video_features import MediaError
 from video_features.cli.main import cli
 from video_features.models import registry

@@ -15,9 +15,9 @@ import torch
 from click.testing import CliRunner
 from PIL import Image
 
-from support.media_files import gray_frames, write_video
-from support.model_hub import Hub, files_in, serving_hub
-from support.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.media.media_files import gray_frames, write_video
+from support.mocks.model_hub import Hub, files_in, serving_hub
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from video_features import SettingsError, WeightsError, embed_text, extract, load, load_features
 from video_features.cli.main import cli
 from video_features.models import registry

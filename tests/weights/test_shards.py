@@ -19,10 +19,10 @@ from click.testing import CliRunner, Result
 from huggingface_hub import save_torch_state_dict
 from safetensors.torch import save_file
 
-from support import synthetic_weights
-from support.model_hub import Hub, files_in, serving_hub
+from support.mocks.model_hub import Hub, files_in, serving_hub
+from support.mocks.servers import Clock, Request, serving
+from support.models import synthetic_weights
 from support.platforms import SYMLINKS_NEED_PRIVILEGE
-from support.servers import Clock, Request, serving
 from video_features import WeightsError, load
 from video_features.cli.main import cli
 from video_features.models import registry

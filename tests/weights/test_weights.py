@@ -22,9 +22,9 @@ import timm
 import torch
 import torchvision
 
-from support import synthetic_weights
-from support.checkpoint_files import write_torchscript
-from support.media_files import gray_frames
+from support.media.media_files import gray_frames
+from support.models import synthetic_weights
+from support.models.checkpoint_files import write_torchscript
 from video_features import SettingsError, WeightsError, load
 from video_features.models import registry, resnet
 from video_features.models import timm as timm_family

@@ -1,6 +1,6 @@
 """The released attributes of `Stream` and `Extractor`, and the adapters that their decorators name.
 
-A released stream had a field for what is now an overridden method, and the methods of its `StreamModel`.
+A released stream had a field for what is now an overridden method, and the methods of its `ModelHost`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from functools import partial
 from typing import Any
 
 from .._utils.legacy_names import add_attribute_aliases, rename_keywords
-from ..extraction.batching import Batcher, collate_crop
 from ..extraction.extractor import Extractor, count_test_samples, has_local_weights
+from ..extraction.inference.batching import Batcher, collate_crop
+from ..extraction.inference.model_host import get_model_host
 from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream, list_outputs, split_outputs
-from ..extraction.stream_model import get_stream_model
 from ..extraction.time_steps import TimeSteps
 from .attributes import add_method_aliases
 
@@ -69,16 +69,16 @@ def _add_stream_attributes(cls: Any) -> None:
     cls.usual_length = property(lambda self: self.get_usual_length())
     cls.generate = property(lambda self: self.generate_embeddings if self.is_autoregressive else None)
     cls.collate_at = None
-    cls.run = property(lambda self: get_stream_model(self).model)
-    cls.local_weights = property(lambda self: get_stream_model(self).local_weights)
-    cls.fetch_command = property(lambda self: get_stream_model(self).fetch_command)
-    cls.batch_size = lambda self, requested: get_stream_model(self).choose_batch_size(self, requested)
+    cls.run = property(lambda self: get_model_host(self).model)
+    cls.local_weights = property(lambda self: get_model_host(self).local_weights)
+    cls.fetch_command = property(lambda self: get_model_host(self).fetch_command)
+    cls.batch_size = lambda self, requested: get_model_host(self).choose_batch_size(self, requested)
     cls.on = _load
     cls.input = collate_crop
 
 
 def _load(stream: Stream, placement: Any, cache_key: str) -> None:
-    runner = get_stream_model(stream)
+    runner = get_model_host(stream)
     runner.stream = stream
     runner.load(placement, cache_key)
 

@@ -12,14 +12,14 @@ import click
 from click import Context, Parameter
 from click.shell_completion import CompletionItem
 
-from .._utils.model_catalog import WELL_KNOWN
 from ..errors import VideoFeaturesError
+from ..model_info.model_catalog import WELL_KNOWN
 from ..models import lookup, registry
 from ..outputs.formats import list_format_names, list_short_format_names
 from ..runtimes.devices import may_have_gpu
 from ..settings.parsing import is_model_field
 from ..settings.recipes import list_recipes
-from ..storage.disk_cache import CacheMissError, cached_only
+from ..storage.caches.disk_cache import CacheMissError, cached_only
 from .hidden_aliases import AliasedOption
 
 Items = list[CompletionItem]

@@ -16,25 +16,25 @@ from ..errors import SettingsError
 from ..messages import Message, Setting
 from ..settings.parsing import check_not_empty
 from ..settings.recipes import describe_recipe, find_recipe, list_recipes
-from ..storage.locations import parse_location
+from ..storage.paths.locations import parse_location
 from . import completion, reference
-from .cache import cache
-from .classify import classify
-from .compare import compare
-from .config import config
-from .cut import cut
+from .analysis.classify import classify
+from .analysis.compare import compare
+from .analysis.cut import cut
+from .analysis.duplicates import duplicates
+from .analysis.embed_text import embed_text
+from .analysis.search import search
+from .analysis.table import table
 from .doctor import doctor
-from .duplicates import duplicates
-from .embed_text import embed_text
 from .error_handling import RootGroup, add_verbose_option
-from .export import convert, push
-from .extract import CONTEXT_SETTINGS, extract
 from .hidden_aliases import AliasedOption
-from .models import models
-from .search import search
-from .status import status
-from .table import table
-from .weights import weights
+from .resources.cache import cache
+from .resources.models import models
+from .resources.weights import weights
+from .runs.config import config
+from .runs.export import convert, push
+from .runs.extract import CONTEXT_SETTINGS, extract
+from .runs.status import status
 
 PROGRAM = "video-features"
 

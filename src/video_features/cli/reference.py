@@ -31,8 +31,9 @@ from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
-from ..storage.locations import absolute_path
-from .config import (
+from ..storage.paths.locations import absolute_path
+from .error_handling import EXIT_OK, VERBOSE_FLAGS, enable_verbose_logging, handle_errors
+from .runs.config import (
     CLI_DEFAULTS,
     FEATURE_TYPE_KEY,
     IGNORED_KEYS,
@@ -42,8 +43,7 @@ from .config import (
     read_config_values,
     to_string_tuple,
 )
-from .error_handling import EXIT_OK, VERBOSE_FLAGS, enable_verbose_logging, handle_errors
-from .report import report_dry_run, run_and_report
+from .runs.run_job import report_dry_run, run_and_report
 
 log = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ from ..outputs.segments import SegmentRow
 from ..settings.feature_settings import check_stream_selector
 from ..settings.validation import FPS_BOUNDS, check_number
 from ..settings.visual_settings import check_background
-from ..storage.locations import canonical_location, display_location, is_remote
+from ..storage.paths.locations import canonical_location, display_location, is_remote
 
 ClipStatus = Literal["done", "skipped", "too short", "failed"]
 

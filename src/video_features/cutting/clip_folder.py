@@ -25,7 +25,7 @@ from .._utils.signals import signals_blocked
 from ..errors import pluralize
 from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
-from ..media.source_paths import source_exists
+from ..media.sources.source_paths import source_exists
 from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
 from ..outputs.segments.csv import escape_formula
 from ..storage.atomic_write import (
@@ -38,9 +38,9 @@ from ..storage.atomic_write import (
     translate_write_errors,
     write_file_atomically,
 )
-from ..storage.file_lock import file_lock
-from ..storage.locations import canonical_location, is_remote
-from ..storage.spellings import fold_name
+from ..storage.locks.file_lock import file_lock
+from ..storage.paths.locations import canonical_location, is_remote
+from ..storage.paths.spellings import fold_name
 from ..storage.write_guard import Journal, WriteGuard, WrittenFile, warn_if_named_like_a_file
 from .clip import ClipTask
 

@@ -19,21 +19,21 @@ from .._utils.logs import log_traceback
 from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
-from ..inputs.archive_scan import sort_by_archive
+from ..inputs.scanning.archive_scan import sort_by_archive
 from ..inputs.videos import Task
 from ..media import Identity, identify
-from ..media.container import ffmpeg_error_text
+from ..media.containers.container import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, either, to_message
-from ..outputs.readers.video_names import list_stems
+from ..outputs.readers.videos.video_names import list_stems
 from ..outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ..results import Outcome
 from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
 from ..settings.parsing import check_not_empty
-from ..storage.locations import display_location, is_remote, parse_location, to_local_path
-from ..storage.spellings import fold_name
+from ..storage.paths.locations import display_location, is_remote, parse_location, to_local_path
+from ..storage.paths.spellings import fold_name
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
 from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, open_clip_folder

@@ -12,21 +12,21 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError, NotApplicableError
-from ..extraction.segmentation import warn_if_beyond_end
+from ..extraction.segments.segmentation import warn_if_beyond_end
 from ..media import FrameTrack, MediaSource, open_source
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.container import MATROSKA
+from ..media.containers.container import MATROSKA
+from ..media.containers.media_file import MediaFile
 from ..media.encoding.audio_encoder import choose_audio_codec
 from ..media.encoding.remuxing import REENCODE_HINT, has_container_aspect
 from ..media.formats.playlists import SNIFF_BYTES
-from ..media.media_file import MediaFile
-from ..media.remote_files import MAX_COPY_BYTES, open_remote
 from ..media.rendering.alpha import has_webm_alpha
 from ..media.seeking.range_readers import AudioReader, FrameReader
 from ..media.source import iter_samples
+from ..media.sources.remote_files import MAX_COPY_BYTES, open_remote
 from ..media.video.video_track import VideoFileTrack
 from ..messages import Hint
-from ..storage.locations import is_remote
+from ..storage.paths.locations import is_remote
 from .clip import ClipTask, CutResult, CutSettings, WrittenClip
 from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
 from .copying import CopyingPass

@@ -16,7 +16,7 @@ from ..inputs.tables.path_resolution import VideoRoot
 from ..inputs.tables.root_listing import find_longest_tail
 from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, SegmentRow
-from ..storage.locations import display_location
+from ..storage.paths.locations import display_location
 
 log = logging.getLogger(__name__)
 

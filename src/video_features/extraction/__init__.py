@@ -4,16 +4,16 @@ from typing import TYPE_CHECKING, Any
 
 from ..media import RGB
 from ..media.timeline.windows import AudioWindow, Window
+from ..model_info.model_card import ModelCard, Paper
 from .extractor import Extractor
 from .layers.selection import ModelStructure
-from .model_card import ModelCard, Paper
 from .preprocessing.array_ops import as_clip, channels_first, take_crops
 from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
 from .stream import Stream, StreamFields, identity, normalize_embeddings
 from .time_steps import TimeSteps
 
 if TYPE_CHECKING:
-    from .heads import PointwiseHead, WithHead
+    from .predictions.heads import PointwiseHead, WithHead
 
 __all__ = [
     "RGB",
@@ -45,6 +45,6 @@ __all__ = [
 def __getattr__(name: str) -> Any:  # these import PyTorch
     if name not in ("PointwiseHead", "WithHead"):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from . import heads
+    from .predictions import heads
 
     return getattr(heads, name)

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
-import os
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, fields, replace
 from functools import cache, partial
-from itertools import islice
 from pathlib import PurePath
-from typing import Any, Protocol, SupportsIndex, TypeGuard
+from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
@@ -19,15 +17,15 @@ from .._utils.hints import shell_quote
 from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
-from ..media import MediaSource, ReadOptions, Source, Track, open_source
-from ..media.identity import Frames
-from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
-from ..media.memory_frames import FrameIterator, as_source
-from ..media.memory_sources import Pipe, convert_pipe
+from ..inputs.open_video import is_live_source, open_single_video
+from ..media import MediaSource, ReadOptions, Source, Track
+from ..media.identification.identity import Frames
+from ..media.sources.memory_frames import as_source
+from ..media.sources.memory_sources import convert_pipe
 from ..media.timeline.frame_ranges import intersect_segments
-from ..media.timeline.segments import Segment, make_segment
+from ..media.timeline.segments import Segment
+from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
-from ..media.timestamps import FrameTimes
 from ..media.video_spec import Video
 from ..messages import ALIASES, Hint, Message, Setting, to_message
 from ..outputs.buffers import Staging
@@ -39,33 +37,33 @@ from ..runtimes.base import ModelSpec, Placement
 from ..runtimes.devices import CPU, Device, is_out_of_memory
 from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
-from ..settings import FeatureSettings, RunSettings, VisualSettings
+from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
-from ..settings.parsing import get_model_name, is_model_field, parse_settings
+from ..settings.parsing import get_model_name, is_model_field
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import get_shared, is_set
-from ..storage.disk_cache import code_digest
+from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
-from .batching import Batcher
 from .color_notice import ColorNotice
-from .device_check import find_device_fault
-from .fast_mode import FastChoices
+from .inference.batching import Batcher
+from .inference.fast_mode import FastChoices
+from .inference.model_host import ModelHost, WeightsInMemory, get_model_host
 from .input_choices import (
     apply_pixel_settings,
     check_input_choices,
 )
-from .pipeline import FeaturePipeline, feed_pipelines
-from .sampler_factory import SamplerFactory
+from .pipelines.feature_pipeline import FeaturePipeline, feed_pipelines
+from .pipelines.incremental_results import find_setting_that_needs_length, iter_pieces
+from .probing.device_check import find_device_fault
 from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
-from .segment_processor import Inference
-from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
-from .shot_follower import ShotFollower
+from .sampling.sampler_factory import SamplerFactory
+from .segments.segment_processor import Inference
+from .segments.segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
+from .segments.shot_follower import ShotFollower
 from .stream import Stream, copy_with, flatten_streams
-from .stream_model import StreamModel, WeightsInMemory, get_stream_model
-from .streaming import find_setting_that_needs_length, iter_pieces
 
 log = logging.getLogger(__name__)
 
@@ -292,9 +290,9 @@ class Extractor:
         self._models = replace(self._models, placement=placement, decoding_gpu=decoding_gpu)
         return self
 
-    def get_runner(self, stream: Stream) -> StreamModel:
+    def get_runner(self, stream: Stream) -> ModelHost:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
-        runner = get_stream_model(stream)
+        runner = get_model_host(stream)
         argument = shell_quote(self.vf_model_file or self.feature)
         runner.fetch_command = fetch_command(argument, get_model_name(self.settings))
         runner.load_options = self.__get_load_options(stream)
@@ -390,7 +388,7 @@ class Extractor:
         """
         self.ensure_loaded()
         converted = as_source(convert_pipe(source))
-        is_live = _is_live(converted.source if isinstance(converted, Video) else converted)
+        is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
         need = _find_need_for_length(self)
         if is_live and need is not None:
             raise SettingsError(
@@ -630,10 +628,6 @@ def _needs_middle(extractor: Extractor) -> bool:
     return reduction == "middle"
 
 
-def _is_live(source: object) -> TypeGuard[FrameIterator | Pipe]:
-    return isinstance(source, Pipe) or (isinstance(source, FrameIterator) and source.is_unread)
-
-
 def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
     batcher = Batcher()
@@ -673,71 +667,6 @@ def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, 
         if within:
             texts[within] = sentence.text
     return texts
-
-
-def open_single_video(
-    source: Source | Frames | Video,
-    source_fps: float | None,
-    start_seconds: float | None,
-    end_seconds: float | None,
-    *,
-    caller: str,
-    reads_once: bool = False,
-) -> tuple[Video, MediaSource]:
-    """Check the arguments of a function that reads one video, and return that video and its open source.
-
-    Unless the caller `reads_once`, the frames of a generator are collected first.
-    """
-    fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
-    segment = make_segment(start_seconds, end_seconds)
-    name = "array"
-    video_id = columns = None
-    if isinstance(source, Video):
-        if segment is not None and source.segment is not None:
-            raise SettingsError(
-                f"the Video already has a time range ({source.segment.describe()}); "
-                "leave out start_seconds and end_seconds"
-            )
-        segment = segment or source.segment
-        name = source.path
-        video_id = source.id
-        columns = source.columns
-        source = source.source
-    video: Source = as_source(source)
-    _check_single_input(video, caller, has_fps=fps is not None)
-    if reads_once and _is_live(video):
-        from ..media.live_sources import open_live_source  # imports the FFmpeg libraries
-
-        opened: MediaSource = open_live_source(video, name, fps, segment)
-    else:
-        opened = open_source(video, fps=fps, segment=segment, array_name=name)
-    start = None if segment is None else float(segment.start)
-    end = float(segment.end) if segment is not None and segment.end else None
-    return Video(video, start, end, video_id, columns=columns), opened
-
-
-def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
-    """Raise MediaError for a list, or for a folder that is not the frames of one video."""
-    model = "feature" if caller == "open_video" else "extractor"
-    hint = f"{caller} reads one video; for several, use video_features.extract(videos, {model})"
-    if isinstance(source, Iterator):
-        found = [type(item).__name__ for item in islice(source, 1)]
-        if not found:
-            raise MediaError("the iterator has no frames")
-        raise MediaError(f"expected an iterator of frames, found one of {found[0]}: {hint}")
-    if isinstance(source, list | tuple | set | dict):
-        raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}: {hint}")
-    if not isinstance(source, str | os.PathLike):
-        return
-    try:
-        with os.scandir(os.fspath(source)) as entries:
-            suffixes = {PurePath(entry.name).suffix.lower() for entry in entries}
-    except (OSError, ValueError):  # not a folder
-        return
-    if suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES)):
-        raise MediaError(f"{os.fspath(source)}: a folder with no images in it: {hint}")
-    if not has_fps and not suffixes.isdisjoint(VIDEO_SUFFIXES):
-        raise MediaError(f"{os.fspath(source)}: a folder with videos: {hint}, or pass source_fps to read its images")
 
 
 def _choose_decoding_gpu(settings: FeatureSettings, device: Device) -> int | None:

@@ -23,11 +23,11 @@ from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
 from .layers.selection import ModelStructure
+from .predictions.zero_shot import ZeroShotPrompts, to_unit_length
 from .preprocessing.array_ops import repeat_last, single_item
 from .sampling.audio_sampler import AudioSampler
 from .sampling.base import Sampler
 from .time_steps import StepJoiner, TimedEmbedding, TimeSteps
-from .zero_shot import ZeroShotPrompts, to_unit_length
 
 if TYPE_CHECKING:
     from torch import nn
@@ -74,7 +74,7 @@ class Chain(Protocol):
 
 
 class ModelSlot:
-    """Holds the `StreamModel` that a stream shares with its `changed` copies. `get_stream_model` fills it."""
+    """Holds the `ModelHost` that a stream shares with its `changed` copies. `get_model_host` fills it."""
 
     runner: Any = None
     probe: Any = None  # the `ModelProbe`, if the model needs one

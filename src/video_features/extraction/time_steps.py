@@ -12,7 +12,7 @@ from typing import Protocol
 from ..media.timeline.windows import Window
 from ..results import ClassScore
 from ..runtimes.base import Array
-from .class_scores import ClassScores
+from .predictions.class_scores import ClassScores
 
 
 @dataclass(frozen=True)

@@ -27,13 +27,13 @@ from ..media import MediaSource
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
 from ..messages import Message
-from ..outputs.readers.saved_videos import SavedVideo, split_path
-from ..outputs.readers.video_names import Match, VideoNames, describe_file, list_stems
+from ..outputs.readers.videos.saved_videos import SavedVideo, split_path
+from ..outputs.readers.videos.video_names import Match, VideoNames, describe_file, list_stems
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
-from ..storage.locations import absolute_path, canonical_location, display_location, get_address, is_remote
-from ..storage.member_paths import get_holding_file
+from ..storage.paths.locations import absolute_path, canonical_location, display_location, get_address, is_remote
+from ..storage.paths.member_paths import get_holding_file
 from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems

@@ -12,7 +12,7 @@ from pathlib import Path
 from ..errors import escape_unprintable
 from ..media.video_spec import TIME_RANGE_PATTERN
 from ..messages import to_message
-from ..storage.locations import is_remote
+from ..storage.paths.locations import is_remote
 
 MAX_LOOKUPS = 10  # per run: more missing files than that are not typos
 MAX_ENTRIES = 5000  # read per folder

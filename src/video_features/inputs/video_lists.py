@@ -29,14 +29,13 @@ from ..errors import (
     pluralize,
     short_repr,
 )
-from ..media.row_columns import hash_cells
-from ..media.start_timecode import MediaRange, probe_range
+from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
 from ..messages import Hint, Message, either
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..storage import open_storage
-from ..storage.locations import (
+from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
     NOT_UTF8,
     URL_PREFIX,
@@ -47,6 +46,7 @@ from ..storage.locations import (
 )
 from ..storage.text_files import open_as_text
 from .ignored_columns import IgnoredColumnCheck
+from .row_columns import hash_cells
 from .tables.boris import BorisConverter
 from .tables.cells import (
     TableRow,

@@ -30,11 +30,11 @@ from ..errors import (
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.archives.packed_video import PackedVideo
 from ..media.file_kinds import classify_file
-from ..media.fingerprint import Fingerprint
-from ..media.identity import Frames, get_stem
-from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES, is_series_path
-from ..media.memory_sources import MemoryVideo
-from ..media.source_paths import source_or_member_exists
+from ..media.identification.fingerprint import Fingerprint
+from ..media.identification.identity import Frames, get_stem
+from ..media.sources.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES, is_series_path
+from ..media.sources.memory_sources import MemoryVideo
+from ..media.sources.source_paths import source_or_member_exists
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..messages import Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
@@ -48,7 +48,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged
 from ..storage.filesystems import get_concurrency, glob_urls
-from ..storage.locations import (
+from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
     URL_PREFIX,
     LocalAddresses,
@@ -63,8 +63,8 @@ from ..storage.locations import (
     relative_parent,
     to_local_path,
 )
-from ..storage.member_paths import has_archive_suffix, list_later_parts, split_member_path, strip_archive_suffix
-from .archive_scan import (
+from ..storage.paths.member_paths import has_archive_suffix, list_later_parts, split_member_path, strip_archive_suffix
+from .scanning.archive_scan import (
     ScannedArchive,
     SpreadFrameDetector,
     expand_seekable,
@@ -72,9 +72,9 @@ from .archive_scan import (
     find_sequential_archive,
     sort_by_archive,
 )
-from .folder_scan import expand_path
-from .skip_rules import SkippedEntries
-from .tree_scan import report_left_out
+from .scanning.folder_scan import expand_path
+from .scanning.selection import report_left_out
+from .scanning.skip_rules import SkippedEntries
 
 log = logging.getLogger(__name__)
 

@@ -10,8 +10,7 @@ checks/, parsers/     detection of encryption, truncation and damage; the binary
 timeline/             time ranges, frame rates and windows
 """
 
-from .identity import Identity, Source, identify
-from .memory_frames import as_source
+from .identification.identity import Identity, Source, identify
 from .open_source import open_source
 from .source import (
     RGB,
@@ -26,6 +25,7 @@ from .source import (
     iter_frames,
     iter_samples,
 )
+from .sources.memory_frames import as_source
 
 __all__ = [
     "RGB",

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import IO, Literal
 
 from .._utils.logs import log_and_ignore
-from ..storage.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
+from ..storage.paths.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
 from .checks.placeholders import describe_pointer
-from .image_folders import (
+from .sources.image_folders import (
     AUDIO_SUFFIXES,
     IMAGE_SUFFIXES,
     PLAYLIST_SUFFIXES,

@@ -13,21 +13,21 @@ import numpy as np
 
 from ..errors import MediaError
 from ..messages import Message
-from ..storage.locations import is_http_url, is_remote, to_local_path
-from ..storage.member_paths import find_archive_format
+from ..storage.paths.locations import is_http_url, is_remote, to_local_path
+from ..storage.paths.member_paths import find_archive_format
 from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
 from .checks.placeholders import describe_pointer
 from .formats.npy import load_npy
-from .identity import Identity, Source, identify
-from .image_folders import UNSUPPORTED_IMAGE_SUFFIXES
-from .memory_frames import FrameIterator, as_source, check_frame_array
-from .memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
+from .identification.identity import Identity, Source, identify
+from .identification.sample_digest import PLAYLIST_TAG
 from .parsers.tiff_pages import is_tiff
-from .remote_files import InterruptibleFile, open_remote
-from .sample_digest import PLAYLIST_TAG
 from .source import MediaSource, SourceWarnings
-from .source_paths import is_frame_folder
+from .sources.image_folders import UNSUPPORTED_IMAGE_SUFFIXES
+from .sources.memory_frames import FrameIterator, as_source, check_frame_array
+from .sources.memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
+from .sources.remote_files import InterruptibleFile, open_remote
+from .sources.source_paths import is_frame_folder
 from .timeline.segments import Segment
 
 
@@ -105,7 +105,7 @@ def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, seg
 
 
 def _open_npy(file: str | IO[bytes], identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
-    from .container import to_binary_file
+    from .containers.container import to_binary_file
     from .formats.stills import FrameArray
 
     is_plain_file = isinstance(file, str) and identity.packed is None
@@ -119,11 +119,11 @@ def _open_file(
 ) -> MediaSource:
     """Open a file with FFmpeg, or with Pillow if FFmpeg would decode only part of it."""
     # Lazy: these import FFmpeg, and the imports further down import Pillow.
-    from .container import close_on_error, read_first_bytes, to_binary_file
+    from .containers.container import close_on_error, read_first_bytes, to_binary_file
+    from .containers.media_file import MediaFile
+    from .containers.stream_selection import needs_pillow
     from .formats.playlists import SNIFF_BYTES, resolve_playlist
     from .formats.wav import repair_wav
-    from .media_file import MediaFile
-    from .stream_selection import needs_pillow
 
     warnings = SourceWarnings(identity.location)
     head = b""

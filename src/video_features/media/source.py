@@ -18,9 +18,9 @@ import numpy.typing as npt
 
 from ..errors import MediaError, escape_unprintable
 from ..messages import AnyHint, Hint, Message, to_message
-from .identity import Identity
+from .identification.identity import Identity
 from .timeline.segments import Segment
-from .timestamps import FrameTimes
+from .timeline.timestamps import FrameTimes
 
 if TYPE_CHECKING:
     from av.video.frame import VideoFrame

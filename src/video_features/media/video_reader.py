@@ -30,7 +30,7 @@ from .rendering.box import Box, crop_rgb
 from .source import RGB, AudioChunk, Frame, FramePredicate, FrameTrack, MediaSource, ReadOptions, Track
 from .timeline.frame_ranges import FrameRange
 from .timeline.segments import Segment, format_seconds
-from .timestamps import MIN_AUDIO_GAP_SECONDS, FrameTimes
+from .timeline.timestamps import MIN_AUDIO_GAP_SECONDS, FrameTimes
 
 FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
 SAMPLE_BYTES = 4

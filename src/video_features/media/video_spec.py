@@ -13,10 +13,10 @@ import numpy as np
 
 from ..errors import SettingsError, short_repr
 from ..messages import Message
-from ..storage.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_location, to_stored_location
-from .identity import Source
-from .memory_frames import as_source
-from .memory_sources import MemoryVideo
+from ..storage.paths.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_location, to_stored_location
+from .identification.identity import Source
+from .sources.memory_frames import as_source
+from .sources.memory_sources import MemoryVideo
 from .timeline.segments import Segment, make_segment
 
 EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
-from ..extraction.fast_mode import FastChoices, select_replaceable
+from ..extraction.inference.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor, wait_for_previous_compute

@@ -19,13 +19,13 @@ from ..errors import OutputError, SettingsError
 from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
-from ..extraction.shape_inference import infer_shapes
+from ..extraction.probing.shape_inference import infer_shapes
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages
 from ..outputs.provenance import Provenance
-from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.layouts.discovery import iter_outputs
 from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES, SENTENCES, SHOTS, SPEECH
 from ..runtimes.base import building_models
 from ..runtimes.devices import choose_device
@@ -36,7 +36,7 @@ from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import Group, get_shared, list_settings
 from ..settings.visual_settings import VisualSettings
-from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
+from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
 from .custom.added_settings import apply_added_settings

@@ -19,10 +19,10 @@ from typing import Any, NamedTuple
 
 from .._utils.hints import shell_quote
 from .._utils.logs import log_and_ignore
-from .._utils.model_catalog import WELL_KNOWN, Entry
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..messages import ALIASES
+from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names

@@ -17,12 +17,12 @@ from types import ModuleType
 from typing import TYPE_CHECKING, cast, overload
 
 from .. import models
-from .._utils.model_catalog import ENTRIES, TASKS, Entry
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
 from .._utils.text_tables import UNLIMITED_WIDTH, format_table
 from ..errors import SettingsError, missing_dependency_error, short_repr
+from ..model_info.model_catalog import ENTRIES, TASKS, Entry
 from ..settings import unknown_name_message
 from ._legacy_plugins import ModuleFamily
 from .custom.base import CustomFeature

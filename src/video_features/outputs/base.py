@@ -8,7 +8,7 @@ from typing import IO, TYPE_CHECKING, Any, Protocol
 
 from ..results import Features
 from ..storage import Storage
-from ..storage.locations import Location
+from ..storage.paths.locations import Location
 from .buffers import Staging
 from .file_names import ExtraFiles
 from .provenance import OutputMetadata, Provenance, SourceMetadata

@@ -14,8 +14,8 @@ from pathlib import Path, PureWindowsPath
 from ..errors import LongNameError, OutputError
 from ..storage import Storage
 from ..storage.atomic_write import short_hash, temporary_path
-from ..storage.locations import Location, display_location
 from ..storage.mounts import find_forbidden_characters
+from ..storage.paths.locations import Location, display_location
 from .formats import SIDECAR_SUFFIX, UNPACKED_FORMAT, BundleFormat, DatasetFormat, Format, list_array_formats
 from .provenance import OutputMetadata, Provenance
 

@@ -16,14 +16,14 @@ import numpy as np
 
 from ..errors import DamagedError, OutputError, format_exception, is_access_error
 from ..media import Frame
-from ..media.fingerprint import may_be_same_content
+from ..media.identification.fingerprint import may_be_same_content
 from ..messages import Hint, either
 from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
 from ..storage import Storage, open_storage
 from ..storage.atomic_write import create_file, remove_temporary, translate_write_errors
-from ..storage.locations import Location, display_location
-from ..storage.spellings import fold_name
+from ..storage.paths.locations import Location, display_location
+from ..storage.paths.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
@@ -31,13 +31,13 @@ from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, i
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
-from .readers.array_files import check_not_replaced, get_lazy_array, load_array_files
 from .readers.base import CatalogedFeatures, SavedOutput
-from .readers.catalog import IntactFiles, open_catalog
-from .readers.catalog_entry import CatalogEntry
-from .readers.output_folder import OutputFolder
-from .readers.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
-from .readers.sidecar_outputs import SidecarOutput, read_sidecar
+from .readers.caching.catalog import IntactFiles, open_catalog
+from .readers.caching.catalog_entry import CatalogEntry
+from .readers.caching.output_folder import OutputFolder
+from .readers.layouts.array_files import check_not_replaced, get_lazy_array, load_array_files
+from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
+from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
 
 if TYPE_CHECKING:
     from .flow_preview import FlowPreviewWriter

@@ -19,17 +19,17 @@ from ..results import Features
 from ..results.lazy_arrays import read_npy_header
 from ..results.predictions import load_predictions
 from ..storage import Storage
-from ..storage.locations import display_location
+from ..storage.paths.locations import display_location
 from .file_names import ExtraFiles, OutputPaths
 from .formats import BundleFormat, Format
 from .provenance import OutputMetadata
-from .readers.array_files import (
+from .readers.layouts.array_files import (
     NPY_HEADER_BYTES,
     load_array_files,
     open_stored_file,
     translate_read_errors,
 )
-from .readers.reference_outputs import ReferenceOutput
+from .readers.layouts.reference_outputs import ReferenceOutput
 
 PROBE_ABOVE_BYTES = 1 << 20  # above this size, a format's `probe` is much faster than loading the array
 FINITE_CHECK_BLOCK_SIZE = 1 << 22  # optical flow may not fit in memory

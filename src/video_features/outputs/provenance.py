@@ -22,7 +22,7 @@ from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..storage.atomic_write import short_hash
 from ..storage.file_versions import is_unchanged
-from ..storage.locations import is_absolute_anywhere
+from ..storage.paths.locations import is_absolute_anywhere
 from ..weights import LocalWeights
 from .model_signature import ModelSignature
 

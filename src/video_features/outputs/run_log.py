@@ -27,7 +27,7 @@ from ..settings.config_files import ConfigSnapshot
 from ..settings.parsing import parse_settings
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
-from ..storage.locations import Location, display_location, parse_location, to_stored_location
+from ..storage.paths.locations import Location, display_location, parse_location, to_stored_location
 from .file_names import ExtraFiles
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance

@@ -16,7 +16,7 @@ import numpy.typing as npt
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
-from ..storage.locations import Location, display_location
+from ..storage.paths.locations import Location, display_location
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import QUALITY, split_measures

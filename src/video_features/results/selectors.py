@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import re
 
-from .._utils.model_catalog import WELL_KNOWN
 from ..errors import escape_unprintable
+from ..model_info.model_catalog import WELL_KNOWN
 
 MULTI_ARCHITECTURE_FEATURES = {entry.feature for entry in WELL_KNOWN.values()}
 

@@ -31,7 +31,7 @@ from ..outputs.provenance import SourceMetadata
 from ..runtimes.devices import CPU
 from ..runtimes.model_runner import create_torch_runtime, may_defer_conversion
 from ..settings import RunSettings
-from ..storage.disk_cache import torch_hub_folder
+from ..storage.caches.disk_cache import torch_hub_folder
 from .video_processor import WorkerConfig
 
 log = logging.getLogger(__name__)

@@ -27,7 +27,7 @@ from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.integrity import check_array_file
 from ..outputs.provenance import Provenance
 from ..outputs.readers.base import SavedOutput
-from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.layouts.discovery import iter_outputs
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
 from ..settings import RunSettings
@@ -35,8 +35,8 @@ from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
-from ..storage.claims import hold_claim
-from ..storage.disk_cache import read_cache_entry, write_cache_entry
+from ..storage.caches.disk_cache import read_cache_entry, write_cache_entry
+from ..storage.locks.claims import hold_claim
 from ..storage.write_guard import WriteGuard
 from .request import Request
 

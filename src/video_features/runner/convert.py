@@ -28,7 +28,7 @@ from ..results import Outcome
 from ..results.vectors import is_flow
 from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
-from ..storage.locations import Location, display_location, parse_location
+from ..storage.paths.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .lazy_run import Run
 from .resume.update_decision import Verb, decide_by_name

@@ -37,7 +37,7 @@ from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
 from ..settings.shared import is_set
-from ..storage.locations import Location, join_location
+from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
 from .notices import warn_about_unused_prompts

@@ -26,8 +26,9 @@ from ..errors import (
 from ..extraction import Extractor
 from ..extraction.extractor import has_local_weights
 from ..extraction.stream import list_outputs
-from ..inputs.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
 from ..inputs.ignored_columns import IgnoredColumnCheck
+from ..inputs.row_columns import UnknownCells
+from ..inputs.scanning.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
 from ..inputs.similar_files import FileSuggester
 from ..inputs.video_lists import check_distinct_rows
 from ..inputs.videos import (
@@ -43,9 +44,8 @@ from ..inputs.videos import (
     select_shard,
 )
 from ..media import identify
-from ..media.image_folders import VIDEO_SUFFIXES
-from ..media.row_columns import UnknownCells
-from ..media.source_paths import source_exists
+from ..media.sources.image_folders import VIDEO_SUFFIXES
+from ..media.sources.source_paths import source_exists
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, to_message
 from ..models.loading import (
@@ -60,7 +60,7 @@ from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.file_names import get_model_folder
 from ..outputs.provenance import OutputMetadata, Provenance, get_recorded_settings
-from ..outputs.readers.catalog import open_catalog
+from ..outputs.readers.caching.catalog import open_catalog
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
@@ -71,8 +71,8 @@ from ..settings.config_files import ConfigSnapshot
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
 from ..storage.atomic_write import short_hash
-from ..storage.locations import URL_PREFIX, Location, display_location
-from ..storage.member_paths import get_holding_file
+from ..storage.paths.locations import URL_PREFIX, Location, display_location
+from ..storage.paths.member_paths import get_holding_file
 from ..storage.write_guard import warn_if_named_like_a_file
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn
 from .._utils.hints import make_plain
 from ..messages import ALIASES
 from ..results import NOT_APPLICABLE, Features, Outcome
-from ..storage.locations import Location
+from ..storage.paths.locations import Location
 from .run_counter import RunCounter
 
 

@@ -21,7 +21,7 @@ from ..settings import FeatureSettings
 from ..settings.parsing import coerce, get_model_name, get_setting_names
 from ..settings.usual_names import PYTHON_ADVICE, unknown_setting_message
 from ..settings.validation import get_type_hints
-from ..storage.locations import absolute_path
+from ..storage.paths.locations import absolute_path
 
 
 @dataclass(frozen=True)

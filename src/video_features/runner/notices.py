@@ -15,7 +15,7 @@ from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..settings import FeatureSettings
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
-from ..storage.locations import display_location, join_location
+from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.mixed_settings import MixedSettingsNotice

@@ -15,14 +15,14 @@ from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
 from ..outputs.file_names import is_foreign_bundle
 from ..outputs.formats import DatasetFormat
-from ..outputs.readers.dataset_outputs import DatasetOutput
-from ..outputs.readers.output_folder import OutputFolder
-from ..outputs.readers.sidecar_outputs import SidecarOutput, list_possible_files, read_sidecar
+from ..outputs.readers.caching.output_folder import OutputFolder
+from ..outputs.readers.layouts.dataset_outputs import DatasetOutput
+from ..outputs.readers.layouts.sidecar_outputs import SidecarOutput, list_possible_files, read_sidecar
 from ..settings import RunSettings
 from ..storage import Storage, open_storage
-from ..storage.claims import ClaimManager
-from ..storage.folder_lock import folder_lock
-from ..storage.locations import URL_PREFIX, Location, absolute_path, relative_parent
+from ..storage.locks.claims import ClaimManager
+from ..storage.locks.folder_lock import folder_lock
+from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
 from .resume.prune_scope import PruneScope
 from .resume.update_decision import Removal
 

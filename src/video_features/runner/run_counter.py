@@ -11,7 +11,7 @@ from .._utils.hints import render
 from ..errors import escape_unprintable, failure_category, pluralize
 from ..messages import to_message
 from ..results import NOT_APPLICABLE, Outcome, format_realtime_factor
-from ..storage.locations import Location, display_location
+from ..storage.paths.locations import Location, display_location
 
 STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
 CHANGES = ("new", "moved", "changed")

@@ -16,8 +16,8 @@ from ..inputs.videos import ArchiveTasks, Task, flatten_tasks
 from ..outputs.file_sink import FileSink
 from ..outputs.run_log import RunLog
 from ..results import NOT_APPLICABLE, Outcome
-from ..storage.claims import ClaimManager
 from ..storage.concurrency import map_concurrently
+from ..storage.locks.claims import ClaimManager
 from .engines.base import Completed, Executor, Observer
 from .health import RunHealth
 from .resume.output_updater import OutputUpdater

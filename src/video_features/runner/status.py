@@ -26,7 +26,7 @@ from ..errors import (
     is_access_error,
     pluralize,
 )
-from ..inputs.archive_scan import is_whole_archive
+from ..inputs.scanning.archive_scan import is_whole_archive
 from ..inputs.videos import Task
 from ..messages import Message, Setting
 from ..outputs.base import Sink
@@ -35,22 +35,22 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
 from ..outputs.provenance import Provenance
 from ..outputs.readers.base import SavedOutput
-from ..outputs.readers.catalog import open_catalog
-from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
+from ..outputs.readers.caching.catalog import open_catalog
 from ..outputs.readers.index import OutputIndex
+from ..outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged_at
-from ..storage.leases import LeaseHolder
-from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
+from ..storage.locks.leases import LeaseHolder
+from ..storage.paths.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
-from .resume.unchanged_outputs import SkipRule
+from .resume.unchanged_outputs import FinishedOutputCheck
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
 MAX_LISTED_VIDEOS = 10  # of those in progress
@@ -286,7 +286,9 @@ class _Rerun:
         self._label = provenance.model_label
         self._source_fps = run.source_fps
         self._fingerprints = LegacyFingerprints(sink.storage)
-        self._rules = {extras: SkipRule(provenance, extras, run) for extras in map(self._get_extras, group.runs)}
+        self._rules = {
+            extras: FinishedOutputCheck(provenance, extras, run) for extras in map(self._get_extras, group.runs)
+        }
         self._rules_by_run = {id(one): self._rules[self._get_extras(one)] for one in group.runs}
 
     def skips_in_place(self, output: SavedOutput, run: RunMetadata) -> bool:

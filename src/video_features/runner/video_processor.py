@@ -14,15 +14,15 @@ import numpy as np
 from .._utils.legacy_names import legacy_keywords
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
-from ..extraction.batching import Batcher
-from ..extraction.pipeline import FeaturePipeline, feed_pipelines
-from ..extraction.shot_follower import ShotFollower
+from ..extraction.inference.batching import Batcher
+from ..extraction.inference.model_host import get_model_host
+from ..extraction.pipelines.feature_pipeline import FeaturePipeline, feed_pipelines
+from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
-from ..extraction.stream_model import get_stream_model
 from ..extraction.whole_video.video_extractor import ComputeThread, VideoExtractor, VideoPipeline
 from ..inputs.videos import Task
 from ..media import MediaSource
-from ..media.fingerprint import reads_most_of_file
+from ..media.identification.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment
 from ..messages import Message
 from ..models import registry
@@ -286,7 +286,7 @@ class VideoProcessor:
         forecasts = []
         for extractor in extractors:
             for stream in extractor.all_streams():
-                forecast = get_stream_model(stream).model.forecast
+                forecast = get_model_host(stream).model.forecast
                 forecast.start_video(self.num_videos)
                 forecasts.append(forecast)
         return forecasts

@@ -14,7 +14,7 @@ from pathlib import Path
 from .._utils.logs import log_and_ignore
 from ..settings.parsing import ByteSize, coerce
 from ..storage.atomic_write import atomic_replace, remove_file, short_hash, temporary_path
-from ..storage.disk_cache import cache_folder
+from ..storage.caches.disk_cache import cache_folder
 
 log = logging.getLogger(__name__)
 

@@ -17,8 +17,8 @@ from typing import Any
 from .._utils.logs import log_and_ignore
 from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, short_hash
-from ..storage.disk_cache import cache_folder
-from ..storage.file_lock import file_lock
+from ..storage.caches.disk_cache import cache_folder
+from ..storage.locks.file_lock import file_lock
 from ..weights.digests import get_file_digests
 from .cache_limit import OPENVINO_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used
 

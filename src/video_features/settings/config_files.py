@@ -12,7 +12,7 @@ from typing import Any
 from .._utils.hints import ConfigKeys, render
 from ..errors import SettingsError, one_line_message, redact_location
 from ..storage.atomic_write import short_hash
-from ..storage.locations import absolute_path
+from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
 from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
-from ..storage.locations import Location, parse_location
+from ..storage.paths.locations import Location, parse_location
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message

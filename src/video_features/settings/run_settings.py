@@ -8,7 +8,7 @@ from typing import Literal
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, join_messages
-from ..storage.locations import Location
+from ..storage.paths.locations import Location
 from .feature_settings import setting
 from .parsing import ByteSize
 from .validation import FPS_BOUNDS, Bounds, check_bounds, check_choices

@@ -109,6 +109,7 @@ def _construct_mapping(loader: StringLoader, node: yaml.MappingNode) -> Iterator
     mapping = RawMapping()
     if len(node.value) == 1:
         start = node.start_mark.pointer
+        assert start is not None  # only the C loader has no positions
         buffer = str(node.start_mark.buffer)
         in_braces = buffer[start] == "{"
         end = node.end_mark if in_braces else node.value[0][1].end_mark

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from .base import FileStat, Storage
 from .local_storage import LocalStorage
-from .locations import Location
 from .object_storage import ObjectStorage
+from .paths.locations import Location
 
 __all__ = ["FileStat", "Storage", "open_storage"]
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import IO, TypeVar
 
 from .atomic_write import fsync_path, remove_temporary, translate_write_errors
-from .claims import ClaimManager, read_claim_holder
 from .concurrency import map_concurrently
-from .leases import LeaseHolder
-from .locations import Location, join_location
+from .locks.claims import ClaimManager, read_claim_holder
+from .locks.leases import LeaseHolder
+from .paths.locations import Location, join_location
 
 PACKING_LOCK_NAME = "packing"  # names the claim and the temporary files of the process that packs a folder into shards
 T = TypeVar("T")

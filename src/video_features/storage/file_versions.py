@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Protocol
 
-from .member_paths import split_member_path, stat_archive
+from .paths.member_paths import split_member_path, stat_archive
 
 NTFS_TICK_NS = 100
 FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
-from .locations import display_location, is_http_url, is_remote, is_system_file
+from .paths.locations import display_location, is_http_url, is_remote, is_system_file
 
 CONNECT_TIMEOUT_SECONDS, READ_TIMEOUT_SECONDS = 15.0, 60.0
 OBJECT_STORAGE_CONCURRENCY, HTTP_CONCURRENCY = 16, 4

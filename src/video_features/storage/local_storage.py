@@ -17,9 +17,9 @@ from typing import IO
 from ..errors import OutputError, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
 from .base import SMALL_BUFFER_BYTES, FileStat, Storage
-from .file_lock import brief_lock
 from .file_versions import is_racy
-from .locations import absolute_path
+from .locks.file_lock import brief_lock
+from .paths.locations import absolute_path
 
 log = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from typing import IO, Any
 from ..errors import OutputError, VideoFeaturesError, WriteError
 from .base import FileStat, Storage
 from .filesystems import OBJECT_STORAGE_CONCURRENCY, describe_url_error, open_filesystem
-from .locations import display_location
+from .paths.locations import display_location
 from .temporary_download import create_temporary_folder
 
 log = logging.getLogger(__name__)

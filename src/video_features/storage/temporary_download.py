@@ -18,8 +18,8 @@ from typing import Any
 from ..errors import DamagedError, OutputError
 from .atomic_write import remove_temporary
 from .filesystems import describe_url_error, open_filesystem
-from .leases import is_process_dead
-from .locations import display_location
+from .locks.leases import is_process_dead
+from .paths.locations import display_location
 
 FOLDER_NAME = re.compile(r"video_features-(?P<host>.+)-(?P<pid>\d+)-[^-]+")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TextIO
 
 from ..errors import MissingInputError, SettingsError
-from .locations import NOT_UTF8, why_not_a_file
+from .paths.locations import NOT_UTF8, why_not_a_file
 
 # UTF-32 comes first, because its byte order mark starts with that of UTF-16.
 BOM_ENCODINGS = {

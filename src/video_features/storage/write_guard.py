@@ -26,7 +26,7 @@ from ..errors import OutputError, SettingsError, WriteError
 from ..messages import Hint, Message
 from . import Storage, open_storage
 from .atomic_write import fsync_path, hash_files, remove_file, translate_write_errors
-from .locations import (
+from .paths.locations import (
     EMPTY_PATH_MESSAGE,
     Location,
     absolute_path,
@@ -36,8 +36,8 @@ from .locations import (
     split_location,
     why_not_a_file,
 )
-from .member_paths import get_holding_file
-from .spellings import StoredSpellings, fold_name
+from .paths.member_paths import get_holding_file
+from .paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 

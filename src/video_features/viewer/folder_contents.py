@@ -18,15 +18,15 @@ from .._utils.logs import log_and_ignore
 from ..analysis.search.folder_items import FeatureItem, FolderItems, VideoItem, format_title
 from ..analysis.search.search_index import SearchIndex
 from ..errors import OutputError, SettingsError, VideoFeaturesError
-from ..outputs.readers.discovery import list_outputs
-from ..outputs.readers.expected_videos import RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
-from ..outputs.readers.saved_videos import SavedVideo
+from ..outputs.readers.layouts.discovery import list_outputs
+from ..outputs.readers.videos.expected_videos import RunGroup, get_extractor_names, list_run_groups
+from ..outputs.readers.videos.saved_videos import SavedVideo
 from ..outputs.run_log import RunLog
 from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
-from ..storage.index_cache import IndexCache
-from ..storage.locations import Location, display_location, get_address, parse_location
+from ..storage.caches.index_cache import IndexCache
+from ..storage.paths.locations import Location, display_location, get_address, parse_location
 
 log = logging.getLogger(__name__)
 

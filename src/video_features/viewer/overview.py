@@ -19,7 +19,7 @@ from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_ste
 from ..errors import escape_unprintable
 from ..outputs.readers.feature_set import FeatureSet
 from ..results.vectors import l2_normalize, sample_evenly
-from ..storage.locations import display_location
+from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
 
 MAX_MAP_POINTS = 6000

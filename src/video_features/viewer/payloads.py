@@ -28,7 +28,7 @@ from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import SPEECH, is_flow
 from ..storage.atomic_write import short_hash
-from ..storage.locations import display_location, is_remote
+from ..storage.paths.locations import display_location, is_remote
 from .folder_contents import FolderContents, FolderWatcher
 from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload

@@ -18,7 +18,7 @@ from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
-from ..storage.locations import display_location
+from ..storage.paths.locations import display_location
 from ..storage.write_guard import GuardedFolder, WriteGuard
 from .folder_contents import FolderContents
 from .payloads import ViewerApi, lanes_payload, video_summary

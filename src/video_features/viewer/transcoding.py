@@ -20,8 +20,8 @@ from ..media import AudioChunk, Frame, iter_samples, open_source
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..media.source import PLAYBACK_READ_OPTIONS
-from ..storage.locations import display_location
-from ..storage.member_paths import split_member_path
+from ..storage.paths.locations import display_location
+from ..storage.paths.member_paths import split_member_path
 from ..storage.temporary_download import create_temporary_folder
 
 log = logging.getLogger(__name__)

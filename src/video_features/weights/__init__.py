@@ -1,7 +1,7 @@
 """Model weights: describing, downloading, verifying and strictly loading checkpoints. This is public plug-in API."""
 
 from ..errors import WeightsError
-from ..storage.disk_cache import disk_cached
+from ..storage.caches.disk_cache import disk_cached
 from .checkpoint import (
     ModelVariants,
     StateDict,

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ..storage.atomic_write import short_hash
-from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
+from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 
 log = logging.getLogger(__name__)
 

@@ -17,10 +17,10 @@ from tqdm import tqdm
 
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
-from ..storage.file_lock import file_lock
 from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
 from ..storage.http.retries import RetryableError, call_with_retries, is_retryable_status, is_temporary_dns_failure
-from ..storage.locations import display_location
+from ..storage.locks.file_lock import file_lock
+from ..storage.paths.locations import display_location
 
 log = logging.getLogger(__name__)
 

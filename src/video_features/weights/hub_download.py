@@ -17,14 +17,14 @@ from pathlib import Path
 
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
-from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
-from ..storage.file_lock import file_lock
+from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ..storage.http.retries import (
     call_hub_with_retries,
     is_retryable_status,
     is_temporary_dns_failure,
     with_pip_certificates,
 )
+from ..storage.locks.file_lock import file_lock
 from .connectivity import check_reachable
 
 log = logging.getLogger(__name__)

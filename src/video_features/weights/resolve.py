@@ -14,8 +14,8 @@ from .._utils.legacy_names import legacy_fields
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting, either
 from ..storage.atomic_write import short_hash
-from ..storage.disk_cache import torch_hub_folder
-from ..storage.locations import NOT_UTF8, display_location, why_not_a_file
+from ..storage.caches.disk_cache import torch_hub_folder
+from ..storage.paths.locations import NOT_UTF8, display_location, why_not_a_file
 from .adapters import check_not_adapter
 from .connectivity import check_reachable
 from .digests import get_file_digests

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ..errors import WeightsError, one_line_message, pluralize
 from ..storage.atomic_write import short_hash
-from ..storage.locations import why_not_a_file
+from ..storage.paths.locations import why_not_a_file
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder
 from .hub_download import download_first_available, download_hub_file
 

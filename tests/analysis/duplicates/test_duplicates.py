@@ -14,15 +14,15 @@ import pytest
 from click.testing import CliRunner
 
 from plugins.colour import change_stream
-from support.media_files import tones, write_audio, write_video
+from support.media.media_files import tones, write_audio, write_video
+from support.mocks.s3_server import s3
+from support.outputs.viewer_run import write_features
 from support.platforms import native, portable
-from support.s3_server import s3
-from support.viewer_run import write_features
 from video_features import OutputError, SettingsError, Video, convert, extract, find_duplicates, read_list
 from video_features.analysis.duplicates.neighbor_search import NeighborSearch
 from video_features.cli.main import cli
 from video_features.storage import open_storage
-from video_features.storage.locations import parse_location
+from video_features.storage.paths.locations import parse_location
 
 sys.path.append(str(Path(__file__).parents[3] / "benchmarks"))
 from many_duplicates import measure_neighbor_recall

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.metric_sets import write_run
+from support.outputs.metric_sets import write_run
 from video_features import compare
 from video_features.cli.main import cli
 

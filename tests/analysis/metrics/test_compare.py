@@ -13,8 +13,8 @@ import torch
 import torchvision
 from click.testing import CliRunner
 
-from support.metric_sets import write_run
-from support.s3_server import s3
+from support.mocks.s3_server import s3
+from support.outputs.metric_sets import write_run
 from video_features import OutputError, SettingsError, compare, convert, extract
 from video_features.cli.main import cli
 

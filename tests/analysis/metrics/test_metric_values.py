@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from support.metric_sets import compare_arrays, metric_values, write_run
+from support.outputs.metric_sets import compare_arrays, metric_values, write_run
 from video_features import compare
 from video_features.analysis.metrics.baseline import BaselineEstimator
 from video_features.analysis.metrics.frechet import extrapolate_to_infinity, frechet_distance

@@ -21,10 +21,10 @@ import pytest
 import torch
 
 from conftest import Means
-from support import standard_sets as sets
-from support import synthetic_weights
-from support.checkpoint_files import write_torchscript
-from support.media_files import write_video
+from support.media.media_files import write_video
+from support.models import synthetic_weights
+from support.models.checkpoint_files import write_torchscript
+from support.outputs import standard_sets as sets
 from video_features import SettingsError, Video, WeightsError, compare, extract, iter_features, load, plan
 from video_features.analysis.metrics.standards import match_standard
 from video_features.models import i3d

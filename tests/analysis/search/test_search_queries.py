@@ -15,9 +15,9 @@ import transformers
 from click.testing import CliRunner
 from PIL import ExifTags, Image
 
-from support.media_files import write_video
-from support.random_checkpoints import SMALL, save_random, save_tokenizer
-from support.viewer_run import fetch, fetch_when_indexed, serving, write_features
+from support.media.media_files import write_video
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.outputs.viewer_run import fetch, fetch_when_indexed, serving, write_features
 from video_features import (
     OutputError,
     SettingsError,

@@ -11,8 +11,8 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.s3_server import put_all, s3
-from support.viewer_run import fetch_when_indexed, serving, text_encoder, write_features
+from support.mocks.s3_server import put_all, s3
+from support.outputs.viewer_run import fetch_when_indexed, serving, text_encoder, write_features
 from video_features import OutputError, Video, convert, search
 from video_features.storage.local_storage import LocalStorage
 from video_features.storage.object_storage import ObjectStorage

@@ -14,8 +14,8 @@ import av
 import pytest
 from click.testing import CliRunner
 
-from support.media_files import write_video
-from support.viewer_run import fetch_when_indexed, serving
+from support.media.media_files import write_video
+from support.outputs.viewer_run import fetch_when_indexed, serving
 from video_features import WeightsError, extract, search
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from support.saved_transcripts import write_transcript
+from support.outputs.saved_transcripts import write_transcript
 from video_features import SettingsError, convert, search
 from video_features.cli.main import cli
 

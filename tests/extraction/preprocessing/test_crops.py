@@ -15,8 +15,8 @@ from torchvision import transforms
 from torchvision.models import resnet18
 
 from conftest import Means
-from support import synthetic_weights
-from support.media_files import write_video
+from support.media.media_files import write_video
+from support.models import synthetic_weights
 from video_features import SettingsError, load, plan
 from video_features.extraction import WithHead, take_crops
 from video_features.extraction.preprocessing.array_ops import center_offset

@@ -25,9 +25,9 @@ from support.platforms import IS_X86
 from video_features import load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
+from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.preprocessing import device_transform, resizing
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, matches_cpu
-from video_features.extraction.stream_model import StreamModel
 from video_features.media import Frame, iter_frames, open_source
 from video_features.media.rendering.frame_converter import get_yuv_planes
 from video_features.media.source import LazyFrame
@@ -139,7 +139,7 @@ def test_fallback_to_the_cpu_is_logged_with_its_reason(
         window=Window(4),
         collate=collate,
     )
-    runner = StreamModel(stream)
+    runner = ModelHost(stream)
     runner.load(Placement(Device("cpu"), "torch"), "")
     if reason is None:
         assert runner.device_transform is not None and "on the CPU" not in caplog.text

@@ -11,7 +11,7 @@ from PIL import Image
 from torch.nn.functional import interpolate
 from torchvision.transforms.functional import five_crop
 
-from support.transparent_models import Transparent
+from support.models.transparent_models import Transparent
 from video_features import SettingsError, load
 from video_features.extraction import ImageTransform
 from video_features.extraction.preprocessing.device_transform import matches_cpu

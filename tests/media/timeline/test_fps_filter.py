@@ -8,7 +8,7 @@ from pathlib import Path
 import av
 import pytest
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from video_features.media import iter_frames, open_source
 from video_features.media.timeline.frame_rates import ConstantRate, as_fraction
 

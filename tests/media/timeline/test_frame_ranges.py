@@ -22,8 +22,8 @@ import PIL.Image
 import pytest
 
 from plugins import colour
-from support.media_files import write_video
-from support.numbered_frames import cut_before, numbered, read_index
+from support.media.media_files import write_video
+from support.media.numbered_frames import cut_before, numbered, read_index
 from video_features import Features, MediaError, SettingsError, Video, convert, extract, load, plan, read_list
 from video_features.extraction import Window
 

@@ -9,8 +9,8 @@ import pytest
 
 from video_features.errors import MediaError
 from video_features.media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_total, round_half_away
+from video_features.media.timeline.timestamps import AudioAligner
 from video_features.media.timeline.windows import AudioWindow, Window
-from video_features.media.timestamps import AudioAligner
 
 
 def selected(starts: list[Fraction], end: Fraction, fps: Fraction) -> list[tuple[int, int]]:

@@ -19,10 +19,10 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from support.dataset_hub import Hub, serve_fake_hub
-from support.packed_datasets import extracted, videos
+from support.mocks.dataset_hub import Hub, serve_fake_hub
+from support.mocks.servers import Clock
+from support.outputs.packed_datasets import extracted, videos
 from support.platforms import IS_WINDOWS
-from support.servers import Clock
 from video_features import OutputError, SettingsError, extract, push
 from video_features.cli.main import cli
 from video_features.outputs.export.hub_upload import HubDataset

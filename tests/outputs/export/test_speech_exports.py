@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from plugins.dictation import MARKUP, SILENCE
-from support.ffmpeg_cli import ffmpeg
-from support.transcripts import dictation, write_dictation
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.transcripts import dictation, write_dictation
 from video_features import SettingsError, convert, extract, read_list
 from video_features.cli.main import cli
 from video_features.outputs.segments import SegmentRow, SegmentTable

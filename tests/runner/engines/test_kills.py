@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from plugins import install
-from support import killing
-from support.s3_server import s3
+from support.mocks.s3_server import s3
+from support.stress import killing
 from video_features import extract
 from video_features.models import registry
 
@@ -22,7 +22,9 @@ __all__ = ["s3"]  # a fixture
     ("format", "place", "count", "kills"),
     [("numpy", "folder", 24, 6), ("parquet", "folder", 24, 6), ("parquet", "store", 16, 4)],
 )
-@pytest.mark.skipif(sys.platform != "linux", reason="forks workers for speed; tests/support/killing.py covers commands")
+@pytest.mark.skipif(
+    sys.platform != "linux", reason="forks workers for speed; tests/support/stress/killing.py covers commands"
+)
 def test_workers_killed_at_random_moments_lose_nothing_and_do_nothing_twice(
     format: str,
     place: str,

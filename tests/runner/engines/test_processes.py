@@ -15,9 +15,9 @@ import numpy as np
 import pytest
 
 from plugins import command, install
-from support.changing_archive import encode, get_color
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import require
+from support.stress.changing_archive import encode, get_color
 from support.waiting import wait_until
 from video_features import VideoFeaturesError, extract, iter_features, load
 from video_features.models import registry

@@ -27,14 +27,14 @@ import torch
 import yaml
 
 from plugins import command, install
-from support.archives import write_archive
-from support.changing_archive import encode
-from support.media_files import gray_frames, write_video
+from support.media.archives import write_archive
+from support.media.media_files import gray_frames, write_video
+from support.media.spoken_audio import Recording, download_whisper_tiny, split_words
+from support.mocks.s3_server import s3
+from support.mocks.servers import Request, serving
 from support.page_examples import read_example
 from support.platforms import require
-from support.s3_server import s3
-from support.servers import Request, serving
-from support.spoken_audio import Recording, download_whisper_tiny, split_words
+from support.stress.changing_archive import encode
 from support.waiting import wait_until
 from video_features import (
     OutputError,

@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.media_files import write_video
+from support.media.media_files import write_video
 from video_features import extract
 
 

@@ -19,7 +19,7 @@ from torch.nn.functional import adaptive_avg_pool3d
 
 from golden import make_reference_recipes, make_tvl1_flow
 from golden.make_recipes import CASES, EVERY, Thumbnails, eight_seconds, small_clip
-from support import synthetic_weights
+from support.models import synthetic_weights
 from video_features import Video, extract, load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import WithHead

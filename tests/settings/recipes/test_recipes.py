@@ -15,7 +15,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 
-from support.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, write_video
 from support.platforms import portable, require
 from video_features import OutputError, SettingsError, extract, load_features, plan
 from video_features.cli.main import cli

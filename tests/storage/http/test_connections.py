@@ -18,10 +18,10 @@ import trustme
 from huggingface_hub import constants
 from huggingface_hub.utils._http import default_client_factory
 
+from support.mocks.servers import Clock, Request, serving, set_proxies
 from support.platforms import IS_WINE
-from support.servers import Clock, Request, serving, set_proxies
 from video_features import VideoFeaturesError, load
-from video_features.media.remote_files import read_remote
+from video_features.media.sources.remote_files import read_remote
 from video_features.storage.http import connection
 from video_features.weights import Weights, connectivity, hub_download
 from video_features.weights.resolve import resolve_weights

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.servers import Clock
+from support.mocks.servers import Clock
 from video_features.storage.http.retries import RetryableError, call_with_retries
 
 

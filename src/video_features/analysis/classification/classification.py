@@ -20,7 +20,7 @@ from ..._utils.hints import make_plain, render
 from ..._utils.text_tables import format_full_table, shorten_rows
 from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...outputs.segments import SegmentTable, protect_inputs
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .base import Method, Parameters

@@ -21,7 +21,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...storage import open_storage
-from ...storage.locations import display_location, parse_location, split_location
+from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
 from .base import Method, Parameters, Probabilities
 from .labels import Per, Samples, Steps, load_steps

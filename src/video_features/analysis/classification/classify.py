@@ -21,7 +21,7 @@ from ...outputs.readers.index import load_index
 from ...outputs.segments import check_segment_path
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..duplicates.comparability import check_same_embedding_space
 from ..progress import with_progress_bar

@@ -24,20 +24,20 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, pluralize
-from ...inputs.folder_walk import walk_files
+from ...inputs.scanning.folder_walk import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...messages import Hint, Message, Setting, either
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, SavedVideo, get_file_state, split_path
+from ...outputs.readers.videos.saved_videos import FileState, SavedVideo, get_file_state, split_path
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results import Features
 from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps, starts_with_frame
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
-from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
+from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ..progress import with_progress_bar
 from .layer_keys import get_array_key, read_vectors
 

@@ -9,7 +9,7 @@ from ...messages import Hint, either
 from ...outputs.provenance import Provenance
 from ...outputs.readers.feature_set import FeatureSet
 from ...settings.shared import Group, list_settings
-from ...storage.locations import canonical_location, display_location
+from ...storage.paths.locations import canonical_location, display_location
 
 SPACE_SETTINGS = ("weights", *list_settings(Group.LAYERS))  # prefixes of the settings that select the embedding space
 SHOWN_HASH_DIGITS = 12

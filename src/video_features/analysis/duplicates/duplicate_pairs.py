@@ -14,7 +14,7 @@ from ...errors import escape_unprintable, pluralize
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ...storage.write_guard import GuardedFolder, PathLike, WriteGuard
 
 REPORT_FORMATS = ("csv", "parquet")

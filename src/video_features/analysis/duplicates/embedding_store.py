@@ -21,8 +21,8 @@ import numpy.typing as npt
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...extraction import Extractor
-from ...inputs.skip_rules import HIDDEN, find_proxies, find_rule
-from ...media.source_paths import source_exists
+from ...inputs.scanning.skip_rules import HIDDEN, find_proxies, find_rule
+from ...media.sources.source_paths import source_exists
 from ...models.loading import build_extractor, load_extractor
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -31,7 +31,7 @@ from ...results import Features
 from ...results.time_ranges import has_uneven_steps
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...storage.atomic_write import translate_write_errors
-from ...storage.locations import display_location, is_remote
+from ...storage.paths.locations import display_location, is_remote
 from ..progress import with_progress_bar
 from ..saved_model import drop_timing_settings, restore_model_settings
 from .neighbor_search import Indices

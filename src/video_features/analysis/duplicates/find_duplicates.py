@@ -25,7 +25,7 @@ from ...outputs.readers.index import load_index
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
-from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
+from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ...storage.write_guard import WriteGuard
 from .comparability import check_comparable_sets, check_same_embedding_space
 from .duplicate_pairs import REPORT_FORMATS, Duplicates, Pair, Sample, open_report_folder, write_report

@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.saved_videos import get_file_key
+from ...outputs.readers.videos.saved_videos import get_file_key
 from ...results.vectors import Vectors
 from ..progress import with_progress_bar
 from .embedding_store import StoredVideo

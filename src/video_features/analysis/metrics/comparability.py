@@ -13,7 +13,7 @@ from ...messages import Hint, Message, either
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from .standards import Standard, match_standard
 
 # Settings that affect only rounding or stream selection, with their defaults.

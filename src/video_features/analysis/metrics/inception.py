@@ -72,7 +72,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
     with signals_blocked():  # an interrupt during the import of PyTorch aborts the process
         import torch
 
-        from ...extraction.heads import WithHead
+        from ...extraction.predictions.heads import WithHead
     (stream,) = (stream for stream in extractor.streams if stream.key == context.key)
     model = extractor.get_runner(stream).build_model()
     if not isinstance(model, WithHead) or model.head is None or stream.prompts is not None:

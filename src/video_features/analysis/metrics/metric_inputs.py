@@ -18,7 +18,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
 from ...outputs.readers.index import OutputIndex, load_index
 from ...storage import open_storage
-from ...storage.locations import Location, display_location, parse_location, split_location
+from ...storage.paths.locations import Location, display_location, parse_location, split_location
 from .base import Metric, PerVideoMetric
 from .comparability import SetMetadata
 from .moments import Moments

@@ -19,7 +19,7 @@ from ...messages import Hint
 from ...models.loading import build_extractor
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import split_path
+from ...outputs.readers.videos.saved_videos import split_path
 from ...results.vectors import Vectors, l2_normalize
 from ...storage.text_files import read_text_file
 from ..saved_model import restore_model_settings

@@ -17,7 +17,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...results.vectors import Vectors
 from ...storage.atomic_write import short_hash
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ..progress import with_progress_bar
 from .moments import Matrix, Moments
 

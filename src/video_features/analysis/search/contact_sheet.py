@@ -15,7 +15,7 @@ from PIL import Image, ImageDraw, ImageFont, ImageOps
 from ...errors import MediaError, NotApplicableError, SettingsError, escape_unprintable
 from ...messages import Hint
 from ...outputs.segments import SegmentRow
-from ...storage.locations import display_location, parse_location, split_location
+from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
 from .queries import MATCH_PROBABILITY
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePath
 
-from ...media.source_paths import source_exists
+from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import SavedVideo, drop_copies
+from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
@@ -21,7 +21,7 @@ from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...settings.shared import Group, list_settings
 from ...storage.atomic_write import short_hash
-from ...storage.locations import is_remote
+from ...storage.paths.locations import is_remote
 
 
 @dataclass(frozen=True)

@@ -25,7 +25,7 @@ from ...outputs.readers.base import SavedOutput
 from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
-from ...storage.index_cache import ChunkWriter, IndexCache
+from ...storage.caches.index_cache import ChunkWriter, IndexCache
 from .folder_items import FeatureItem, FolderItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32

@@ -37,7 +37,7 @@ from ...media import RGB, iter_samples, open_source
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
-from ...media.source_paths import source_exists
+from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
@@ -48,8 +48,15 @@ from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.shared import Group, list_settings
-from ...storage.disk_cache import CacheMissError, cached_only
-from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
+from ...storage.caches.disk_cache import CacheMissError, cached_only
+from ...storage.paths.locations import (
+    Location,
+    display_location,
+    is_remote,
+    split_location,
+    to_local_path,
+    why_not_a_file,
+)
 from ..saved_model import drop_timing_settings, restore_model_settings
 from .folder_items import FeatureItem, FolderItems, SpaceItems
 from .indexed_output import CHUNK_ROWS, get_step_times

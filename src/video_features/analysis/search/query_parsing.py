@@ -22,7 +22,7 @@ from ...inputs.tables.cells import has_media_suffix, parse_time_pair, try_parse_
 from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.segments import SegmentRow
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ...storage.text_files import read_text_file
 
 ImageInput = str | PathLike[str] | Image.Image | npt.NDArray[np.uint8]

@@ -21,8 +21,8 @@ from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
 from ...storage import open_storage
-from ...storage.index_cache import ChunkWriter, IndexCache
-from ...storage.locations import Location, display_location
+from ...storage.caches.index_cache import ChunkWriter, IndexCache
+from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet

@@ -19,7 +19,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError
 from ...results.lanes import Palette
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
-from ...storage.index_cache import IndexCache
+from ...storage.caches.index_cache import IndexCache
 from .folder_items import FeatureItem, VideoItem
 from .indexed_output import IndexedOutput
 

@@ -27,7 +27,7 @@ from ...errors import OutputError, SettingsError, short_repr
 from ...results import Features
 from ...results.transcript import UNSPACED_CHARACTER, get_words, make_phrase, restore_spacing, split_sentences
 from ...results.vectors import SPEECH, to_vectors
-from ...storage.index_cache import IndexCache
+from ...storage.caches.index_cache import IndexCache
 from .folder_items import FeatureItem, VideoItem
 from .ranking import SearchHit, drop_repeated_hits
 

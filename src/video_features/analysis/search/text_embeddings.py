@@ -14,7 +14,7 @@ import numpy as np
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream, normalize_embeddings
 from ...extraction.layers.selection import OutputSelection
-from ...extraction.zero_shot import Calibration, to_unit_length
+from ...extraction.predictions.zero_shot import Calibration, to_unit_length
 from ...messages import Message, either
 from ...results.vectors import Vectors
 from ...storage import Storage

@@ -20,7 +20,7 @@ from ...results.time_ranges import TimeRanges, find_steps, find_words
 from ...results.transcript import get_words, join_words
 from ...results.vectors import l2_normalize
 from ...storage import open_storage
-from ...storage.locations import Location, display_location, join_location, parse_location, split_location
+from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
 from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
 from .saved_videos import LoadedVideo, SavedRun
 

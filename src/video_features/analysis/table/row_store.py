@@ -18,7 +18,7 @@ from ...inputs.segment_tables import is_missing_cell
 from ...messages import Message
 from ...outputs.segments import Header, SegmentRow, parse_cell
 from ...settings.validation import find_close_names
-from ...storage.locations import NOT_UTF8, display_location
+from ...storage.paths.locations import NOT_UTF8, display_location
 from .condition import ColumnContent, TypeChecker, quote_name, reject_python_syntax, requote_names
 
 BATCH_ROWS = 1024

@@ -11,11 +11,11 @@ from ...errors import OutputError, SettingsError, pluralize
 from ...messages import Hint, name_choices
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import SavedVideo
+from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...results.vectors import SHOTS
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 
 log = logging.getLogger(__name__)
 

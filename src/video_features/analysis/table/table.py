@@ -23,7 +23,7 @@ from ...outputs.segments import (
 from ...results.vectors import SHOTS
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
-from ...storage.locations import parse_location
+from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
 from .columns import list_pairs_files
 from .row_store import RowStore

@@ -16,12 +16,12 @@ from ...errors import SettingsError, escape_unprintable, pluralize
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, name_choices
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import SavedVideo
+from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges
 from ...results.vectors import SHOTS, SPEECH
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from ..progress import with_progress_bar
 from .columns import (
     ColumnGroup,

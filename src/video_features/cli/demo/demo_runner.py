@@ -16,11 +16,11 @@ from ...api import extract
 from ...errors import WeightsError, missing_extra_message
 from ...messages import Message
 from ...runner.lazy_run import Run
-from ...storage.disk_cache import cache_folder
+from ...storage.caches.disk_cache import cache_folder
 from ...storage.write_guard import GuardedFolder, WriteGuard
 from ...weights.resolve import DownloadError
 from ..error_handling import EXIT_FAILED, EXIT_OK
-from ..report import print_outcome
+from ..runs.run_job import print_outcome
 from .demo_search import EXAMPLE_SEARCH, TEXT_SEARCH, DemoSearch, QueryResult, run_query
 from .demo_videos import VIDEOS, ensure_videos, is_installed, packaged_video
 from .figure import draw_figure, is_demo_figure

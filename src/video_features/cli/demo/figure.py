@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from ...extraction.whole_video.open_video import open_video
+from ...inputs.open_video import open_video
 from ...media import RGB
 from ...storage import Storage
 from .demo_search import QueryResult

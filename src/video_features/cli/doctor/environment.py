@@ -13,7 +13,7 @@ from ...runtimes.base import import_torch
 from ...runtimes.cache_limit import disk_usage
 from ...runtimes.devices import available_devices, describe_device, unusable_gpus
 from ...runtimes.memory_budget import format_gigabytes, machine_memory
-from ...storage.disk_cache import cache_folder, torch_hub_folder
+from ...storage.caches.disk_cache import cache_folder, torch_hub_folder
 from ...weights.hub_cache import hub_cache_root
 from .extras import PROJECT, describe_extras, describe_versions, list_requirements
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from ...extraction import Extractor, Stream
-from ...extraction.device_check import FLOW_TOLERANCE, TOLERANCE, measure_difference
-from ...extraction.stream_model import StreamModel
+from ...extraction.inference.model_host import ModelHost
+from ...extraction.probing.device_check import FLOW_TOLERANCE, TOLERANCE, measure_difference
 from .observed_run import ObservedRun, SessionCall, observe_run
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     ]
 
 
-def _get_graphs(runner: StreamModel) -> CudaGraphRunner | None:
+def _get_graphs(runner: ModelHost) -> CudaGraphRunner | None:
     return getattr(runner.model.runtime, "graphs", None)
 
 
@@ -102,13 +102,13 @@ def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
     return f"partly used ({run.warnings[0]})" if run.warnings else "used"
 
 
-def _describe_preprocessing(runner: StreamModel) -> str:
+def _describe_preprocessing(runner: ModelHost) -> str:
     if runner.device_transform is None:
         return "not used (its transform has no exact equivalent on this GPU)"
     return "used"
 
 
-def _describe_graphs(runner: StreamModel) -> str:
+def _describe_graphs(runner: ModelHost) -> str:
     graphs = _get_graphs(runner)
     if graphs is None:
         return "not used (its runtime has none)"

@@ -16,7 +16,7 @@ from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
 from ...errors import WeightsError
 from ...extraction import Extractor
-from ...extraction.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
+from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
 from ...results import Features
 from ...runtimes.devices import CPU, Device, choose_device

@@ -19,9 +19,9 @@ from weakref import WeakKeyDictionary
 import torch
 from torch import Tensor, nn
 
-from .pooling import get_first_tensor, get_largest_tensor, list_tensors
 from .positions import PositionTracker, count_long_axes
 from .selection import Tap
+from .token_pooling import get_first_tensor, get_largest_tensor, list_tensors
 
 # A submodule with these computes features before it pools them.
 FEATURE_LAYERS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase, nn.ModuleList, nn.TransformerEncoderLayer)

@@ -28,8 +28,8 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from ...runtimes.base import Array, iter_leaves, map_leaves
-from .pooling import FunctionInterceptor, list_tensors
 from .selection import TokenLayout
+from .token_pooling import FunctionInterceptor, list_tensors
 
 log = logging.getLogger(__name__)
 

@@ -13,10 +13,10 @@ from ...errors import SettingsError
 from ...messages import Hint, Message, to_message
 from ...runtimes.base import Array
 from ..extractor import Extractor
-from ..fast_mode import FastChoices
-from ..probe import BatchFactory, ModelProbe, ProbeResult, Shape
+from ..inference.fast_mode import FastChoices
+from ..predictions.zero_shot import to_unit_length
+from ..probing.probe import BatchFactory, ModelProbe, ProbeResult, Shape
 from ..stream import Stream, normalize_embeddings, split_outputs
-from ..zero_shot import to_unit_length
 from .selection import OutputSelection, TracedOutputs
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ class SelectionProbe(ModelProbe):
         self._traces: list[TracedOutputs] = []  # by input size
 
     def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
-        from .pooling import SubmoduleReader
+        from .token_pooling import SubmoduleReader
         from .tracing import ModelTrace
 
         trace = ModelTrace(model, make_batch, self.stream.model, self.stream.vf_structure).select(self._selection)
@@ -97,7 +97,7 @@ class SelectionProbe(ModelProbe):
         return self._with_shapes(stream, TracedOutputs.from_json(self.run(item_shape).details))
 
     def build_reader(self, checkpoint: Path) -> nn.Module:
-        from .pooling import SubmoduleReader
+        from .token_pooling import SubmoduleReader
 
         model = self.stream.build_model(checkpoint)
         return SubmoduleReader(model, self._traces, self._selection, predicts=self.stream.labels is not None)

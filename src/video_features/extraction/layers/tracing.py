@@ -20,9 +20,9 @@ from torch import Tensor, nn
 from ...errors import SettingsError, format_exception, short_repr
 from ...messages import Hint, Message
 from .final_pooling import FeatureMap, PoolingFinder
-from .pooling import capture_tensors, describe_input_size, get_first_tensor
 from .positions import PositionTracker
 from .selection import ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
+from .token_pooling import capture_tensors, describe_input_size, get_first_tensor
 
 log = logging.getLogger(__name__)
 

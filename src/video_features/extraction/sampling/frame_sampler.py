@@ -13,7 +13,7 @@ from ...media import Frame
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import ConstantRate, DisplayedRate, rate_for_total
 from ...media.timeline.segments import Segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...settings import VisualSettings
 from .timeline import get_first_frame_seconds, get_timestamp_rounding
 from .visual_sampler import SPARSE_RATIO, FrameSource, VisualSampler, get_track_end

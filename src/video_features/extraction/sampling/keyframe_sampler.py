@@ -22,7 +22,7 @@ from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyfram
 from ...media.source import KeyframePredicate
 from ...media.timeline.frame_ranges import ROUNDING_SECONDS, RangePosition
 from ...media.timeline.frame_rates import as_fraction
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps

@@ -20,11 +20,11 @@ import numpy as np
 import numpy.typing as npt
 
 from ...media import AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
-from ...media.file_track import decode_track
+from ...media.containers.file_track import decode_track
 from ...media.seeking.packet_index import predict_frame_times
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings.lengths import Length
 from ...settings.sampling_choices import SamplingChoices

@@ -14,7 +14,7 @@ from ...media.rendering.box import Box, crop_to_box
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import Segment, format_seconds
-from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
+from ...media.timeline.timestamps import FrameTimes, GapFinder, TimestampFaults
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices

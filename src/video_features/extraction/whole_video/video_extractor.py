@@ -23,10 +23,10 @@ from typing import Any, Protocol
 
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
+from ...inputs.row_columns import RowColumns
 from ...media import Frame, MediaSource, ReadOptions, Track
-from ...media.row_columns import RowColumns
 from ...media.timeline.segments import Segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...media.video_reader import VideoReader
 from ...messages import Message
 from ...outputs.provenance import (
@@ -48,7 +48,7 @@ from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
 from ..extractor import Extractor
 from ..sampling.base import Sampler
-from ..shot_follower import ShotFollower
+from ..segments.shot_follower import ShotFollower
 from .computed_steps import ComputedSteps
 
 log = logging.getLogger(__name__)

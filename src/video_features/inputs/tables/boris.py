@@ -143,7 +143,7 @@ class BorisConverter:
 
     def _probe_duration(self, row: TableRow, name: str) -> Decimal | None:
         """Return a file's declared duration. It may have been moved from another machine into `video_root`."""
-        from ...media.media_file import MediaFile  # imports the FFmpeg libraries
+        from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
         for candidate in dict.fromkeys((name, PureWindowsPath(name).name)):
             try:

@@ -10,12 +10,12 @@ from fractions import Fraction
 from typing import Any, NamedTuple
 
 from ...errors import SettingsError
-from ...media.source_paths import source_or_member_exists
+from ...media.sources.source_paths import source_or_member_exists
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
 from ...messages import Hint, either
 from ...outputs.segments import is_missing
-from ...storage.locations import URL_PREFIX
+from ...storage.paths.locations import URL_PREFIX
 
 # Unambiguous video and audio extensions, which distinguish a path from a title or a label. Other files are read, too.
 MEDIA_SUFFIX = re.compile(

@@ -21,7 +21,7 @@ from pathlib import PurePath
 
 from ...errors import SettingsError, pluralize, short_repr
 from ...media.timeline.timecodes import Timecode
-from ...storage.locations import is_remote, to_local_path
+from ...storage.paths.locations import is_remote, to_local_path
 from .cells import NumberedLines, TableRow, try_parse_time
 
 log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from typing import Any
 
 from ...errors import SettingsError, format_exception
 from ...storage import open_storage
-from ...storage.locations import absolute_path, is_remote, parse_location
+from ...storage.paths.locations import absolute_path, is_remote, parse_location
 from .cells import TableRow
 from .columns import PATH_ROLES, column_role
 

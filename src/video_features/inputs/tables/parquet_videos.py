@@ -11,10 +11,10 @@ from ...errors import MediaError
 from ...media.archives.archive import Archive, open_archive
 from ...media.archives.base import translate_damage
 from ...media.archives.parquet import MEDIA_KINDS, find_media_columns, list_declared_columns, list_file_columns
-from ...media.image_folders import AUDIO_SUFFIXES
+from ...media.sources.image_folders import AUDIO_SUFFIXES
 from ...messages import Hint, Message
-from ...storage.locations import display_location, is_remote, parse_location
-from ..archive_scan import get_member_location, warn_skipped_columns
+from ...storage.paths.locations import display_location, is_remote, parse_location
+from ..scanning.archive_scan import get_member_location, warn_skipped_columns
 from .cells import TableRow, has_media_suffix, path_exists
 from .columns import column_role
 

@@ -12,10 +12,10 @@ from itertools import product
 from pathlib import Path
 
 from ...errors import SettingsError, escape_unprintable
-from ...media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
+from ...media.sources.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
-from ...storage.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
-from ...storage.member_paths import split_member_path
+from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
+from ...storage.paths.member_paths import split_member_path
 from .cells import has_media_suffix, path_exists
 from .root_listing import RootListing
 

@@ -20,11 +20,11 @@ from ...media import Identity, MediaSource, identify, open_source
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.atomic_write import short_hash
-from ...storage.disk_cache import cache_folder
-from ...storage.locations import is_remote
-from ...storage.member_paths import get_holding_file
-from ...storage.table_cache import TableCache
-from ..archive_scan import expand_archive, find_sequential_archive
+from ...storage.caches.disk_cache import cache_folder
+from ...storage.caches.table_cache import TableCache
+from ...storage.paths.locations import is_remote
+from ...storage.paths.member_paths import get_holding_file
+from ..scanning.archive_scan import expand_archive, find_sequential_archive
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +52,7 @@ def _has_length(segment: Segment, duration: float) -> bool:
 
 def get_duration(source: MediaSource) -> float | None:
     """Return the declared duration in seconds, without selecting a stream."""
-    from ...media.media_file import MediaFile  # imports the FFmpeg libraries
+    from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
     end = source.container.end_seconds if isinstance(source, MediaFile) else source.video.end_seconds
     return None if end is None else float(end)

@@ -21,12 +21,12 @@ from unicodedata import normalize
 
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import open_archive
-from ...media.image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
+from ...media.sources.image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ...media.video_spec import Video
-from ...outputs.readers.saved_videos import get_fingerprint, split_path
-from ...outputs.readers.video_names import VideoNames, describe_file
-from ...storage.locations import absolute_path, is_remote
-from ...storage.member_paths import (
+from ...outputs.readers.videos.saved_videos import get_fingerprint, split_path
+from ...outputs.readers.videos.video_names import VideoNames, describe_file
+from ...storage.paths.locations import absolute_path, is_remote
+from ...storage.paths.member_paths import (
     get_holding_file,
     is_archive,
     list_unpacked_paths,
@@ -34,9 +34,9 @@ from ...storage.member_paths import (
     strip_archive_suffix,
     without_later_parts,
 )
-from ..archive_scan import is_unlisted, list_archive_files
-from ..folder_walk import walk_files
-from ..tree_scan import is_plain_table, may_hold_videos, report_left_out
+from ..scanning.archive_scan import is_unlisted, list_archive_files
+from ..scanning.folder_walk import walk_files
+from ..scanning.selection import is_plain_table, may_hold_videos, report_left_out
 from .cells import has_media_suffix, path_exists
 
 log = logging.getLogger(__name__)

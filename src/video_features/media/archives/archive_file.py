@@ -24,9 +24,9 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.filesystems import describe_url_error
-from ...storage.locations import display_location, is_redacted, is_remote, why_not_a_file
-from ...storage.member_paths import has_archive_suffix, list_parts, stat_archive
-from ..remote_files import BLOCK_BYTES, MAX_COPY_BYTES, InterruptibleFile, get_remote_size, open_remote
+from ...storage.paths.locations import display_location, is_redacted, is_remote, why_not_a_file
+from ...storage.paths.member_paths import has_archive_suffix, list_parts, stat_archive
+from ..sources.remote_files import BLOCK_BYTES, MAX_COPY_BYTES, InterruptibleFile, get_remote_size, open_remote
 from .base import ArchiveReader, FileSlice
 from .parquet import ParquetReader
 from .tar import TarReader

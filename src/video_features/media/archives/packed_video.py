@@ -26,10 +26,10 @@ from typing import IO, cast
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
-from ...storage.locations import display_location, is_remote
-from ...storage.member_paths import join_member_path
+from ...storage.paths.locations import display_location, is_remote
+from ...storage.paths.member_paths import join_member_path
 from ...storage.temporary_download import create_temporary_folder
-from ..remote_files import BLOCK_BYTES, InterruptibleFile
+from ..sources.remote_files import BLOCK_BYTES, InterruptibleFile
 from .archive_file import ArchiveFile, open_local_range
 from .base import ArchiveReader, DamagedArchiveError, Member, translate_damage
 

@@ -12,7 +12,7 @@ from typing import IO, Any
 
 from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
-from ...storage.member_paths import ZSTANDARD_SIGNATURE, normalize_member_name
+from ...storage.paths.member_paths import ZSTANDARD_SIGNATURE, normalize_member_name
 from .base import ArchiveReader, FileSlice, Member, check_limits, make_symlink
 
 COMPRESSION_MODULES = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]1AY": "bz2", rb"\xfd7zXZ\0": "lzma"}

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import IO, cast
 
 from ...storage.base import SMALL_BUFFER_BYTES
-from ...storage.member_paths import normalize_member_name
+from ...storage.paths.member_paths import normalize_member_name
 from .base import ArchiveReader, DamagedArchiveError, Member, check_limits, make_symlink
 
 # The signature, flags, method, CRC, compressed size and size, and the lengths of the name and the extra field.

@@ -14,11 +14,11 @@ from av.audio.frame import AudioFrame
 from av.audio.resampler import AudioResampler
 
 from ...errors import MediaError
-from ..container import Container, iter_packets
-from ..file_track import FileTrack, decode_track
+from ..containers.container import Container, iter_packets
+from ..containers.file_track import FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
-from ..timestamps import AudioAligner
+from ..timeline.timestamps import AudioAligner
 
 if TYPE_CHECKING:
     from av.packet import Packet

@@ -12,7 +12,7 @@ from itertools import islice
 
 from ...errors import MediaError, pluralize
 from ...messages import Hint, Setting
-from ..file_track import decode_track
+from ..containers.file_track import decode_track
 from ..source import Frame
 from ..timeline.segments import Segment, format_seconds
 from ..video.nvdec import GpuDecodeError

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from typing import IO, Any
 
-from ..container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container
 from ..parsers.container_elements import (
     find_matroska_track,
     find_mp4_track,

@@ -21,7 +21,7 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import IO, TYPE_CHECKING, Any
 
-from ..container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container
 from ..parsers.container_elements import Element, find_boxes, find_matroska_track, find_mp4_track, iter_boxes
 
 if TYPE_CHECKING:

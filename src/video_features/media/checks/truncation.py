@@ -8,7 +8,7 @@ from __future__ import annotations
 import io
 from typing import TYPE_CHECKING, Any
 
-from ..container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container
 from ..formats.wav import WavHeader
 from ..parsers import container_elements
 

@@ -29,8 +29,8 @@ from ...errors import MediaError
 from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
-from ..container import MP4, iter_packets
-from ..file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, FileTrack, decode_track
+from ..containers.container import MP4, iter_packets
+from ..containers.file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, FileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at
 from ..rendering.alpha import has_webm_alpha
 from ..rendering.container_crop import MATROSKA_FIELDS, MATROSKA_VIDEO

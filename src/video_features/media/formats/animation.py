@@ -13,13 +13,13 @@ import PIL.features
 import PIL.Image
 
 from ...errors import MediaError, missing_extra_message, one_line_message
-from ..container import Container, close_on_error
-from ..identity import Identity
+from ..containers.container import Container, close_on_error
+from ..identification.identity import Identity
 from ..parsers.container_elements import iter_elements, parse_riff_chunk
 from ..rendering.renderer import Renderer
 from ..source import Frame, FramePredicate, ReadOptions, Track
 from ..timeline.segments import Segment
-from ..timestamps import FrameTimes
+from ..timeline.timestamps import FrameTimes
 from .stills import Stills, read_color_tags, render_image
 
 DEFAULT_WEBP_FRAME_SECONDS = Fraction(1, 10)  # what browsers use for a duration of 0

@@ -22,7 +22,7 @@ from typing import IO, Any
 import av
 
 from ...errors import MediaError, pluralize
-from ...storage.locations import (
+from ...storage.paths.locations import (
     LIVE_STREAM_MESSAGE,
     URL_PREFIX,
     display_location,
@@ -30,10 +30,10 @@ from ...storage.locations import (
     is_remote,
     to_local_path,
 )
-from ..container import AvInput, read_first_bytes
-from ..identity import Identity, identify
-from ..remote_files import read_remote, resolve_redirects
+from ..containers.container import AvInput, read_first_bytes
+from ..identification.identity import Identity, identify
 from ..source import SourceWarnings
+from ..sources.remote_files import read_remote, resolve_redirects
 
 SAVE_AS_FILE_HINT = "save it as a file first: ffmpeg -i URL -c copy a.mp4"
 PASS_FILES_HINT = "not a video; pass the files that it lists"

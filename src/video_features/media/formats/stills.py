@@ -21,9 +21,7 @@ from ...errors import MediaError, NotApplicableError, missing_extra_message, one
 from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
 from ..checks.placeholders import describe_pointer_file
-from ..identity import Identity
-from ..image_folders import FolderImages, list_images
-from ..image_series import find_overlapping_series, find_samples
+from ..identification.identity import Identity
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
@@ -37,9 +35,11 @@ from ..source import (
     Track,
     TrackMetadata,
 )
+from ..sources.image_folders import FolderImages, list_images
+from ..sources.image_series import find_overlapping_series, find_samples
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
-from ..timestamps import FrameTimes
+from ..timeline.timestamps import FrameTimes
 
 TAGGED_SUFFIXES = (".avif", ".heic", ".heif", ".png")  # the formats that can declare HDR
 COLOR_TAG_SEARCH_BYTES = 1 << 14

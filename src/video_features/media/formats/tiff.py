@@ -12,7 +12,7 @@ from typing import IO
 import PIL.Image
 
 from ...errors import MediaError, NotApplicableError, one_line_message
-from ..identity import Identity
+from ..identification.identity import Identity
 from ..parsers.tiff_pages import iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
 from ..timeline.segments import Segment

@@ -7,12 +7,12 @@ from fractions import Fraction
 from itertools import pairwise
 
 from ...errors import MediaError
-from ..identity import Identity
-from ..memory_sources import DecoderVideo
+from ..identification.identity import Identity
 from ..source import Frame, FramePredicate, ReadOptions, Track
+from ..sources.memory_sources import DecoderVideo
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
-from ..timestamps import FrameTimes
+from ..timeline.timestamps import FrameTimes
 from .stills import Stills
 
 

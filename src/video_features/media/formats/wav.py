@@ -17,8 +17,8 @@ from typing import IO, Any, NamedTuple, cast
 import numpy as np
 import numpy.typing as npt
 
-from ..container import AvInput, to_binary_file
-from ..identity import Identity
+from ..containers.container import AvInput, to_binary_file
+from ..identification.identity import Identity
 from ..parsers.container_elements import (
     ElementParser,
     iter_elements,

@@ -16,8 +16,8 @@ from fractions import Fraction
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any
 
-from ..container import Container, iter_packets
-from ..timestamps import DEFAULT_FPS
+from ..containers.container import Container, iter_packets
+from ..timeline.timestamps import DEFAULT_FPS
 
 if TYPE_CHECKING:
     from av.packet import Packet

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import IO, Any, NamedTuple
 
 from ...messages import Hint
-from ..container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container
 from ..parsers.container_elements import (
     Element,
     find_boxes,

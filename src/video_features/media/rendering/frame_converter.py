@@ -18,7 +18,7 @@ from ..._utils.process import get_architecture
 from ...errors import MediaError
 from ...messages import Message
 from ..checks.dolby_vision import warn_about_dolby_vision
-from ..container import Container
+from ..containers.container import Container
 from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop

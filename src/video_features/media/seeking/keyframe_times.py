@@ -11,9 +11,9 @@ from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...messages import Message
-from ..container import FFMPEG_ERRORS, iter_packets
+from ..containers.container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
-from ..timestamps import FrameTimes
+from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
 from .packet_index import SCANNABLE_FORMATS, get_packet_index, was_indexed
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS

@@ -19,10 +19,10 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..container import FFMPEG_ERRORS, MP4, iter_packets
-from ..file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
+from ..containers.container import FFMPEG_ERRORS, MP4, iter_packets
+from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..parsers.h264 import NalParser
-from ..timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
+from ..timeline.timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
 

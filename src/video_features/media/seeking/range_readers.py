@@ -19,9 +19,9 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import is_custom
-from ..container import FFMPEG_ERRORS
+from ..containers.container import FFMPEG_ERRORS
+from ..containers.file_track import decode_track
 from ..encoding.audio_encoder import to_audio_frame
-from ..file_track import decode_track
 from ..open_source import open_source
 from ..source import PLAYBACK_READ_OPTIONS, RGB, AudioChunk, Frame, FrameTrack, MediaSource, iter_samples
 from ..timeline.segments import Segment

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..container import FFMPEG_ERRORS, MATROSKA, MP4, iter_packets
-from ..file_track import FileTrack, decode_track
+from ..containers.container import FFMPEG_ERRORS, MATROSKA, MP4, iter_packets
+from ..containers.file_track import FileTrack, decode_track
 from ..parsers.h264 import NalParser
 from ..source import Frame
 from ..video.video_track import VideoFileTrack

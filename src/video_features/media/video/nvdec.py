@@ -15,7 +15,7 @@ from av.video.frame import VideoFrame
 from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ...messages import Message
-from ..container import FFMPEG_ERRORS, Container, ffmpeg_error_text, iter_packets
+from ..containers.container import FFMPEG_ERRORS, Container, ffmpeg_error_text, iter_packets
 from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu_planes
 
 if TYPE_CHECKING:

@@ -13,13 +13,13 @@ from av.format import Flags
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
-from ..container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
-from ..file_track import FileTrack
+from ..containers.container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
+from ..containers.file_track import FileTrack
 from ..parsers.h264 import FieldCoding
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
-from ..timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
+from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
 
 log = logging.getLogger(__name__)
 

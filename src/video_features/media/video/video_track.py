@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any
 
 from ..._utils.process import available_cpus, is_user_worker
 from ...errors import MediaError
-from ..container import MP4, Container
-from ..file_track import MAX_MISSING_SECONDS
+from ..containers.container import MP4, Container
+from ..containers.file_track import MAX_MISSING_SECONDS
 from ..rendering.alpha import create_webm_alpha_decoder
 from ..rendering.frame_converter import FrameConverter, frame_to_cpu
 from ..rendering.frame_filters import Deinterlacer
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions
-from ..timestamps import MAX_GAP_SECONDS, PresentationClock
+from ..timeline.timestamps import MAX_GAP_SECONDS, PresentationClock
 from .decoding_times import MAX_DELAYED_FRAMES, DecodingTimes
 from .nvdec import create_gpu_decoder
 from .video_metadata import FORMATS_WITHOUT_DECLARED_END, VideoTrackMetadata

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import SettingsError, missing_extra_message, short_repr
-from ...extraction.zero_shot import Calibration, ZeroShotHead, load_or_compute
+from ...extraction.predictions.zero_shot import Calibration, ZeroShotHead, load_or_compute
 from ...outputs.provenance import get_library_versions
 from ...runtimes.base import Array, ModelSpec, Placement, building_models, import_torch
 from ...runtimes.devices import CPU
 from ...runtimes.fallbacks import ConversionError, report_fallback, unwrap_conversion
 from ...runtimes.model_runner import ModelRunner, resolve_runtime
-from ...storage.disk_cache import code_digest
+from ...storage.caches.disk_cache import code_digest
 from ...weights.digests import get_file_digests
 from ...weights.selection import LoadOptions
 from .portable_tokenizer import PortableTokenizer, Tokens, describe_tokenizer

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 
 from torch import Tensor, nn
 
-from ...extraction.zero_shot import Calibration
+from ...extraction.predictions.zero_shot import Calibration
 from .portable_tokenizer import PortableTokenizer, Tokens
 
 

@@ -11,7 +11,7 @@ import torch
 from torch import nn
 from torchvision.models import get_model
 
-from ...extraction.heads import PointwiseHead, WithHead
+from ...extraction.predictions.heads import PointwiseHead, WithHead
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import is_within

@@ -17,7 +17,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.layers.selection import OutputSelection, TokenLayout
-from ...extraction.zero_shot import ZeroShotPrompts
+from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ...errors import SettingsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
-from ...extraction.zero_shot import ZeroShotPrompts
+from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Message
 from ...settings import setting
 from ...weights import LocalWeights, Weights, disk_cached

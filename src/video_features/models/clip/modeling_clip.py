@@ -27,9 +27,9 @@ from open_clip.tokenizer import HFTokenizer
 from torch import Tensor, nn
 
 from ...errors import WeightsError, one_line_message
-from ...extraction.heads import TwoPassClassifier, WithHead
-from ...extraction.layers.pooling import get_first_tensor
-from ...extraction.zero_shot import Calibration
+from ...extraction.layers.token_pooling import get_first_tensor
+from ...extraction.predictions.heads import TwoPassClassifier, WithHead
+from ...extraction.predictions.zero_shot import Calibration
 from ...weights import (
     ModelVariants,
     StateDict,

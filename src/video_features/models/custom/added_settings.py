@@ -10,8 +10,8 @@ import numpy as np
 
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream
+from ...extraction.predictions.zero_shot import to_unit_length
 from ...extraction.stream import is_unit_length, list_outputs, split_outputs
-from ...extraction.zero_shot import to_unit_length
 from ...messages import Hint, Message
 from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FeatureSettings

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ..._utils.model_catalog import WELL_KNOWN
 from ...errors import SettingsError, short_repr
+from ...model_info.model_catalog import WELL_KNOWN
 from .. import registry
 from .base import CustomFeature
 from .model_file import is_model_file, open_model_file

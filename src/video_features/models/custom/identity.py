@@ -9,7 +9,7 @@ from functools import cache
 
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream
-from ...extraction.stream_model import WeightsInMemory
+from ...extraction.inference.model_host import WeightsInMemory
 from ...messages import to_message
 from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import get_recorded_settings

@@ -16,8 +16,8 @@ from torch import Tensor, nn
 
 from ...errors import SettingsError, format_exception, short_repr
 from ...extraction import ImageTransform, unit_range
-from ...extraction.device_check import TOLERANCE, make_test_frame, measure_difference
-from ...extraction.stream_model import WeightsInMemory
+from ...extraction.inference.model_host import WeightsInMemory
+from ...extraction.probing.device_check import TOLERANCE, make_test_frame, measure_difference
 from ...media import RGB
 from ...messages import Hint, Message, to_message
 from ...runtimes.base import Array, building_models

@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import avg_pool3d, max_pool3d, pad, relu
 
-from ...extraction.heads import PointwiseHead, WithHead
+from ...extraction.predictions.heads import PointwiseHead, WithHead
 from ...weights import StateDict, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import has_component

@@ -64,6 +64,6 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
 def _build_identity(path: Path) -> nn.Module:
     from torch import nn
 
-    from ...extraction.heads import WithHead
+    from ...extraction.predictions.heads import WithHead
 
     return WithHead(nn.Identity(), head=None)

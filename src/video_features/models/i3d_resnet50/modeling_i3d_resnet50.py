@@ -13,7 +13,7 @@ from pathlib import Path
 from torch import Tensor, nn
 from torch.nn.functional import max_pool3d, relu, scaled_dot_product_attention
 
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...weights import ModelVariants
 from ...weights.meta_init import build_without_init
 from .._resnet3d import modeling_resnet3d as blocks

@@ -12,7 +12,7 @@ from typing import Any
 from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
-from ...extraction.zero_shot import Calibration
+from ...extraction.predictions.zero_shot import Calibration
 from .._transformers.modeling_transformers import TransformersTextTower
 
 

@@ -21,7 +21,7 @@ from ...errors import NotApplicableError, SettingsError, missing_extra_message
 from ...extraction import Extractor, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting

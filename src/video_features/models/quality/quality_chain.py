@@ -13,13 +13,13 @@ import numpy as np
 
 from ..._utils.signals import raise_if_stopped, wait_for_result
 from ...extraction import Stream
-from ...extraction.batching import PreprocessingChunk
+from ...extraction.inference.batching import PreprocessingChunk
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.visual_sampler import FrameSource
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, Track
 from ...media.timeline.segments import Segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...results.quality_measures import MEASURE_UNITS
 from ...runtimes.thread_pools import get_thread_pools, single_threaded_opencv
 from ...settings import VisualSettings

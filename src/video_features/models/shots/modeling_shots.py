@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import conv3d, normalize, pad, relu
 
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 

@@ -17,7 +17,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import avg_pool2d, max_pool3d, relu
 
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from .._resnet3d import modeling_resnet3d as blocks

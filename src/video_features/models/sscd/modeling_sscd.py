@@ -9,7 +9,7 @@ from torch import Tensor, nn
 from torch.nn.functional import normalize
 from torchvision.models import resnet50
 
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 

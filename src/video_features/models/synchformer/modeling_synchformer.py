@@ -15,7 +15,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import gelu, scaled_dot_product_attention
 
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import select_backbone, strip_prefix

@@ -20,7 +20,7 @@ from torch.overrides import TorchFunctionMode
 
 from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
-from ...extraction.heads import TwoPassClassifier, WithHead
+from ...extraction.predictions.heads import TwoPassClassifier, WithHead
 from ...messages import Message
 from ...weights import ModelVariants, check_finite, load_state_dict_strict, read_checkpoint
 from ...weights.checkpoint import StateDict, get_backbone_shapes

@@ -17,7 +17,7 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
 from ...errors import WeightsError
-from ...extraction.heads import WithHead
+from ...extraction.predictions.heads import WithHead
 from ...messages import Hint
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init

@@ -23,15 +23,15 @@ from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exce
 from ...messages import Message, to_message
 from ...results import Features
 from ...storage import FileStat, Storage
-from ...storage.locations import Location, display_location
+from ...storage.paths.locations import Location, display_location
 from ..checksums import checksum_features, checksum_texts
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..provenance import OutputMetadata
-from ..readers.array_files import REPLACED_MESSAGE
-from ..readers.catalog import Catalog, ShardHeader, make_key, open_catalog
-from ..readers.catalog_entry import CatalogEntry
-from ..readers.output_folder import OutputFolder
+from ..readers.caching.catalog import Catalog, ShardHeader, make_key, open_catalog
+from ..readers.caching.catalog_entry import CatalogEntry
+from ..readers.caching.output_folder import OutputFolder
+from ..readers.layouts.array_files import REPLACED_MESSAGE
 from . import shard_index
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
 

@@ -15,7 +15,7 @@ from ...messages import Hint, Message
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
-from ...storage.locations import Location, display_location
+from ...storage.paths.locations import Location, display_location
 from ..base import BareArrays, ExistingOutput, SinkResult, write_copy
 from ..buffers import Staging
 from ..checksums import checksum_features, checksum_texts
@@ -23,10 +23,10 @@ from ..file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, 
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
-from ..readers.array_files import translate_read_errors
 from ..readers.base import CatalogedFeatures, SavedOutput
-from ..readers.catalog_entry import CatalogEntry
-from ..readers.dataset_outputs import DatasetOutput
+from ..readers.caching.catalog_entry import CatalogEntry
+from ..readers.layouts.array_files import translate_read_errors
+from ..readers.layouts.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
 

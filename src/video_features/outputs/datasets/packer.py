@@ -15,8 +15,8 @@ from ..._utils.signals import raise_if_stopped, set_stop_condition
 from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
 from ...results import Features, Outcome
 from ...storage import FileStat
-from ...storage.folder_lock import folder_lock
-from ...storage.locations import display_location
+from ...storage.locks.folder_lock import folder_lock
+from ...storage.paths.locations import display_location
 from ..base import Sink
 from ..formats import UNPACKED_FORMAT, VideoArrays
 from ..provenance import Provenance

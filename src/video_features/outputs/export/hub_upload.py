@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from ..._utils.hints import shell_quote
 from ...errors import OutputError
 from ...storage.http.retries import call_hub_with_retries
-from ...storage.locations import absolute_path
+from ...storage.paths.locations import absolute_path
 
 log = logging.getLogger(__name__)
 

@@ -13,10 +13,10 @@ import yaml
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
-from ...storage.locations import parse_location
+from ...storage.paths.locations import parse_location
 from ..provenance import OutputMetadata
 from ..readers.index import OutputIndex, load_index
-from ..readers.saved_videos import SavedVideo
+from ..readers.videos.saved_videos import SavedVideo
 from .dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, merge_cards, render_dataset_card
 from .hub_upload import CARD_NAME, HubDataset, check_hub_limits
 

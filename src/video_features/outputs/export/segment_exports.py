@@ -20,11 +20,11 @@ from ...results.transcript import Phrase, get_words, make_phrase, split_cues, sp
 from ...results.vectors import SHOTS, SPEECH
 from ...settings import unknown_name_message
 from ...storage import Storage
-from ...storage.locations import Location, display_location
+from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import GuardedFolder, WriteGuard
 from ..formats import SUBTITLE_FORMATS
 from ..readers.base import SavedOutput
-from ..readers.saved_videos import get_file_key
+from ..readers.videos.saved_videos import get_file_key
 from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
 

@@ -16,9 +16,9 @@ from ...errors import DamagedError
 from ...results import Features, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, has_vector_shapes, to_vectors
-from ...storage.locations import Location, display_location
+from ...storage.paths.locations import Location, display_location
 from ..provenance import OutputMetadata
-from .catalog_entry import CatalogEntry
+from .caching.catalog_entry import CatalogEntry
 
 PREDICTIONS, PREVIEW = "predictions", "preview"  # see `SavedOutput.contents`
 VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once

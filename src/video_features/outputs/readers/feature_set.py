@@ -12,7 +12,7 @@ from ...errors import OutputError, SettingsError
 from ...messages import Hint, Message, either
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
-from ...storage.locations import Location, display_location
+from ...storage.paths.locations import Location, display_location
 from ..provenance import Provenance
 from .base import SavedOutput
 

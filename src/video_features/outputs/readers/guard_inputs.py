@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
-from ...storage.locations import Location
+from ...storage.paths.locations import Location
 from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
 from .index import load_index
 

@@ -19,16 +19,16 @@ from ...messages import Setting, to_message
 from ...results import Features
 from ...results.selectors import suggest_selector
 from ...settings.parsing import check_not_empty
-from ...storage.locations import Location, display_location, parse_location, split_location
+from ...storage.paths.locations import Location, display_location, parse_location, split_location
 from ..provenance import segment_as_json
 from ..run_log import RunLog
 from .base import SavedOutput
-from .discovery import list_outputs
-from .expected_videos import list_run_groups
 from .feature_set import FeatureSet
-from .output_listing import OutputListing
-from .saved_videos import FileState, SavedVideo, get_file_state, get_fingerprint
-from .video_names import Match, VideoNames, list_lookup_names
+from .layouts.discovery import list_outputs
+from .videos.expected_videos import list_run_groups
+from .videos.output_listing import OutputListing
+from .videos.saved_videos import FileState, SavedVideo, get_file_state, get_fingerprint
+from .videos.video_names import Match, VideoNames, list_lookup_names
 
 log = logging.getLogger(__name__)
 

@@ -13,16 +13,17 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
 from ..._utils.legacy_names import legacy_keywords
-from ..._utils.model_catalog import WELL_KNOWN
 from ...errors import OutputError, SettingsError, short_repr
 from ...messages import Message, Setting
+from ...model_info.model_catalog import WELL_KNOWN
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
-from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
+from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
 from .base import SavedOutput
-from .discovery import (
+from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
+from .layouts.discovery import (
     is_folder,
     is_output_file_in,
     iter_named_outputs,
@@ -30,10 +31,9 @@ from .discovery import (
     list_outputs,
     list_outputs_of_file,
 )
-from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
-from .namesakes import find_namesake, fits_other_members
-from .saved_videos import SavedVideo, drop_copies
-from .video_names import list_likely_output_names
+from .videos.namesakes import find_namesake, fits_other_members
+from .videos.saved_videos import SavedVideo, drop_copies
+from .videos.video_names import list_likely_output_names
 
 if TYPE_CHECKING:
     import torch

@@ -10,8 +10,8 @@ from pathlib import Path, PurePath, PureWindowsPath
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, SettingsError, escape_unprintable
-from ...media.start_timecode import MediaRange, probe_range
-from ...storage.locations import is_remote
+from ...media.containers.start_timecode import MediaRange, probe_range
+from ...storage.paths.locations import is_remote
 from ._row import SegmentRow
 
 log = logging.getLogger(__name__)

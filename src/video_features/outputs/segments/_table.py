@@ -21,7 +21,7 @@ from ..._utils.logs import log_and_ignore
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
 from ...errors import SettingsError, missing_extra_message, pluralize
 from ...storage import Storage
-from ...storage.locations import display_location, parse_location, split_location
+from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import LazyInputs, WriteGuard
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from ...errors import escape_unprintable
 from ...media.timeline.timecodes import Timecode
-from ...storage.locations import is_remote
+from ...storage.paths.locations import is_remote
 from ._edits import DEFAULT_FPS, Edit, to_edits
 from ._row import Header, SegmentRow
 

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import IO, Any
 
 from ...errors import SettingsError, escape_unprintable, one_line_message
-from ...storage.locations import NOT_UTF8
+from ...storage.paths.locations import NOT_UTF8
 from ._row import Header, SegmentRow
 
 REQUIRES = {"pyarrow": "datasets"}

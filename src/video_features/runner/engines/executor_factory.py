@@ -9,8 +9,8 @@ from ...errors import SettingsError
 from ...messages import Message
 from ...runtimes.devices import Device, choose_device
 from ...settings import RunSettings
-from ...storage.disk_cache import on_cache_miss
-from ...storage.locations import Location
+from ...storage.caches.disk_cache import on_cache_miss
+from ...storage.paths.locations import Location
 from ..video_processor import VideoProcessor, WorkerConfig
 from .base import Executor, Observer
 from .local_executor import create_local_executor

@@ -13,7 +13,7 @@ from contextlib import suppress
 from ..._utils.signals import signals_blocked
 from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...runtimes.devices import has_openvino, may_have_gpu
-from ...storage.disk_cache import cache_folder
+from ...storage.caches.disk_cache import cache_folder
 
 PACKAGE = __name__.partition(".")[0]
 NO_WORKER_ARGS = {"-h", "--help", "--dry-run", "--dry_run", "--no-isolate", "--no_isolate", "ray"}

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import redact_location
-from ...media.fingerprint import Content, is_same_content, may_be_same_content
+from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, Setting, either, join_messages
 from ...outputs.provenance import (
@@ -20,9 +20,9 @@ from ...outputs.provenance import (
     SourceMetadata,
     is_padded_tencrop,
 )
-from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
+from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
-from ...storage.spellings import StoredSpellings, fold_name
+from ...storage.paths.spellings import StoredSpellings, fold_name
 
 MAX_NAMED_SETTINGS = 3
 OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)

@@ -11,19 +11,19 @@ from functools import cached_property, lru_cache
 
 from ...errors import VideoFeaturesError, is_access_error
 from ...inputs.videos import Task
-from ...media.fingerprint import Content, is_same_content
+from ...media.identification.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.catalog_entry import CatalogEntry, get_segment_key
-from ...outputs.readers.discovery import is_folder, list_outputs
+from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, SavedSource, SavedVideo
+from ...outputs.readers.layouts.discovery import is_folder, list_outputs
+from ...outputs.readers.videos.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
-from ...storage.spellings import StoredSpellings, fold_name
+from ...storage.paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 

@@ -28,14 +28,14 @@ from ...extraction.input_choices import takes_clips
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
 from ...extraction.sampling.visual_sampler import VisualSampler
-from ...extraction.segmentation import build_segmented_frame_filter
+from ...extraction.segments.segmentation import build_segmented_frame_filter
 from ...extraction.stream import count_embeddings
 from ...inputs.videos import Task
 from ...media import Frame, Identity, MediaSource, ReadOptions, open_source
 from ...media.timeline.frame_ranges import UNBOUNDED_TICKS, FrameRange, RangePosition
 from ...media.timeline.frame_rates import ConstantRate
 from ...media.timeline.segments import Segment, make_segment
-from ...media.timestamps import FrameTimes
+from ...media.timeline.timestamps import FrameTimes
 from ...messages import Message
 from ...models import registry
 from ...models.base import ModelFamily
@@ -56,7 +56,7 @@ from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
 from ...settings.shared import get_shared
-from ...storage.locations import is_remote
+from ...storage.paths.locations import is_remote
 from .recomputed_outputs import (
     differs_when_recomputed,
     had_guessed_layout,

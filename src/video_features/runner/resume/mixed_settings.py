@@ -13,9 +13,9 @@ from ...messages import Hint, Message, either, to_message
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.discovery import list_first_outputs
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, get_file_state
+from ...outputs.readers.layouts.discovery import list_first_outputs
+from ...outputs.readers.videos.saved_videos import FileState, get_file_state
 from .conflicts import describe_settings_conflict
 from .known_videos import open_run_index
 from .update_decision import Decision, UpdateDecider, Verb

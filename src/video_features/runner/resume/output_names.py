@@ -12,16 +12,23 @@ from pathlib import Path, PurePosixPath
 
 from ...errors import escape_unprintable
 from ...inputs.videos import Task, get_output_name, list_member_names
-from ...media.fingerprint import is_same_content
-from ...media.image_folders import is_series_path
-from ...media.image_series import NUMBER_FIELD
+from ...media.identification.fingerprint import is_same_content
+from ...media.sources.image_folders import is_series_path
+from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
-from ...outputs.readers.saved_videos import SavedSource
+from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
-from ...storage.locations import Location, canonical_location, get_address, is_http_url, relative_parent, split_location
-from ...storage.member_paths import get_holding_file, join_member_path
+from ...storage.paths.locations import (
+    Location,
+    canonical_location,
+    get_address,
+    is_http_url,
+    relative_parent,
+    split_location,
+)
+from ...storage.paths.member_paths import get_holding_file, join_member_path
 from .known_videos import KnownVideos
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from ...errors import OutputError, WriteError, escape_unprintable
 from ...inputs.videos import Task
-from ...media.fingerprint import reads_most_of_file
+from ...media.identification.fingerprint import reads_most_of_file
 from ...outputs.base import write_copy
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import OutputMetadata, SourceMetadata

@@ -8,20 +8,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...errors import strip_location
-from ...inputs.archive_scan import find_sequential_archive, is_whole_archive
+from ...inputs.scanning.archive_scan import find_sequential_archive, is_whole_archive
 from ...inputs.videos import Task, iter_tasks
 from ...media import Identity, identify
 from ...media.video_spec import Video
 from ...outputs.base import Sink
 from ...outputs.provenance import Provenance
-from ...outputs.readers.expected_videos import ExpectedVideo, RunGroup
 from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup
 from ...outputs.sink_factory import create_sink
 from ...results import NOT_APPLICABLE
 from ...settings import RunSettings
-from ...storage.leases import LeaseHolder
-from ...storage.locations import is_redacted, is_remote
-from ...storage.member_paths import split_member_path
+from ...storage.locks.leases import LeaseHolder
+from ...storage.paths.locations import is_redacted, is_remote
+from ...storage.paths.member_paths import split_member_path
 from .known_videos import KnownVideos
 from .output_names import OutputNames
 

@@ -15,13 +15,13 @@ from ...outputs.file_names import ExtraFiles
 from ...outputs.formats import DatasetFormat, Format, find_format
 from ...outputs.provenance import OutputMetadata, SourceMetadata, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
-from ...outputs.readers.dataset_outputs import DatasetOutput
 from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
 from ...results import Features
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name
-from ...storage.locations import Location
+from ...storage.paths.locations import Location
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
 

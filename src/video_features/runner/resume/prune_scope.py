@@ -12,13 +12,13 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from ...errors import MediaError, escape_unprintable, pluralize
-from ...inputs.folder_walk import FolderWalk, Glob, get_scan_coverage
-from ...inputs.tree_scan import is_plain_table, may_hold_videos
+from ...inputs.scanning.folder_walk import FolderWalk, Glob, get_scan_coverage
+from ...inputs.scanning.selection import is_plain_table, may_hold_videos
 from ...media.archives.archive import open_archive
-from ...media.image_folders import IMAGE_SUFFIXES
+from ...media.sources.image_folders import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import (
+from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
     get_file_state,
@@ -27,14 +27,14 @@ from ...outputs.readers.saved_videos import (
     split_path,
 )
 from ...settings import RunSettings
-from ...storage.locations import Location, is_system_file
-from ...storage.member_paths import (
+from ...storage.paths.locations import Location, is_system_file
+from ...storage.paths.member_paths import (
     get_holding_file,
     is_archive,
     split_member_path,
     without_later_parts,
 )
-from ...storage.spellings import StoredSpellings
+from ...storage.paths.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
 

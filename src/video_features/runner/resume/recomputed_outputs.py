@@ -6,11 +6,11 @@ import json
 import logging
 
 from ...extraction import Extractor, Stream
-from ...extraction.batching import Batcher
-from ...extraction.device_check import measure_difference
 from ...extraction.extractor import run_extractors
+from ...extraction.inference.batching import Batcher
 from ...extraction.layers.selection import OutputSelection
-from ...extraction.pipeline import feed_pipelines
+from ...extraction.pipelines.feature_pipeline import feed_pipelines
+from ...extraction.probing.device_check import measure_difference
 from ...extraction.stream import copy_with
 from ...media import MediaSource
 from ...outputs.buffers import Staging

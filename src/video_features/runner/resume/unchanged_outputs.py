@@ -9,14 +9,14 @@ import os
 from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
+from ...inputs.row_columns import list_changed_columns
 from ...inputs.videos import Task
-from ...media.row_columns import list_changed_columns
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
 from ...outputs.file_sink import FileSink
 from ...outputs.provenance import Provenance, SourceMetadata
-from ...outputs.readers.catalog_entry import CatalogEntry
+from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Outcome
 from ...settings import RunSettings
 from .conflicts import describe_settings_conflict
@@ -32,7 +32,7 @@ def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
     return bool(list_changed_columns(entry.to_metadata().source.columns, task.video.columns))
 
 
-class SkipRule:
+class FinishedOutputCheck:
     """Judges by its catalog entry alone whether an intact output of an unchanged video is what a run wants."""
 
     def __init__(self, provenance: Provenance, extras: ExtraFiles, run: RunSettings) -> None:
@@ -63,7 +63,7 @@ class UnchangedOutputs:
         self._extractors = extractors
         self._known = known
         self._provenance = provenance
-        self._rules = {one.name: SkipRule(provenance[one.name], one.extras, run) for one in extractors}
+        self._rules = {one.name: FinishedOutputCheck(provenance[one.name], one.extras, run) for one in extractors}
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
         self._legacy_kinds: dict[tuple[str, str, str], bool] = {}  # by extractor name, `kind_text` and suffix

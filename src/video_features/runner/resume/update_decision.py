@@ -37,9 +37,9 @@ from typing import Any, cast
 
 from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
 from ...extraction import Extractor
+from ...inputs.row_columns import list_changed_columns
 from ...inputs.videos import Task
-from ...media.fingerprint import Content, Fingerprint, may_be_same_content
-from ...media.row_columns import list_changed_columns
+from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
@@ -47,12 +47,12 @@ from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, SavedSource, can_replace
+from ...outputs.readers.videos.saved_videos import FileState, SavedSource, can_replace
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings import RunSettings
 from ...storage.atomic_write import remove_stale_temporaries
-from ...storage.locations import display_location
+from ...storage.paths.locations import display_location
 from .bare_arrays import find_array_mismatch, find_unverifiable_setting
 from .conflicts import (
     CONFLICT_HINTS,

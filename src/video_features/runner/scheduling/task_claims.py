@@ -14,10 +14,10 @@ from ...inputs.videos import ArchiveTasks, Task, flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint, Message
 from ...storage.atomic_write import short_hash
-from ...storage.claims import Claim, ClaimManager
-from ...storage.leases import REMINDER_SECONDS
-from ...storage.locations import canonical_location, display_location
+from ...storage.locks.claims import Claim, ClaimManager
+from ...storage.locks.leases import REMINDER_SECONDS
 from ...storage.mounts import BUCKET_MOUNTS, get_mount_type
+from ...storage.paths.locations import canonical_location, display_location
 from ..resume.pending import get_claim_holder
 from ..resume.update_decision import UpdateDecider
 from .outcome_log import OutcomeLog

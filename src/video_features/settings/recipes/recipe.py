@@ -20,7 +20,7 @@ from typing import Any
 from ..._utils.plugins import warn_shadowed_builtin
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
-from ...storage.locations import absolute_path
+from ...storage.paths.locations import absolute_path
 from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile

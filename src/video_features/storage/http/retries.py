@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import iter_causes, one_line_message
-from ..locations import display_location
+from ..paths.locations import display_location
 
 log = logging.getLogger(__name__)
 

@@ -1,0 +1,1 @@
+"""The commands that use saved features and segment tables."""

@@ -1,0 +1,110 @@
+"""`video-features classify`."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import click
+
+from ..._utils.strict_json import dump_json
+from ...errors import escape_unprintable
+from ...storage.paths.locations import display_location
+from .. import completion
+from ..hidden_aliases import AliasedOption
+from ..runs.option_groups import PRECUT_HELP
+
+log = logging.getLogger(__name__)
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+
+def _file_option(name: str, help: str) -> Callable[[Command], Command]:
+    return click.option(name, metavar="FILE", shell_complete=completion.complete_file, help=help)
+
+
+def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Command], Command]:
+    return click.option(name, type=click.Choice(choices), default=choices[0], show_default=True, help=help)
+
+
+@click.command(
+    short_help="Train a classifier on saved features, and label videos.", context_settings={"allow_extra_args": True}
+)
+@click.argument("folder", shell_complete=completion.complete_folder)
+@click.option(
+    "--labels",
+    metavar="TABLE|DIR",
+    multiple=True,
+    shell_complete=completion.complete_file,
+    help="Tables with path, label and optional times, label files of single videos, or a folder of class folders.",
+)
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save",),
+    metavar="FILE",
+    shell_complete=completion.complete_file,
+    help="Save the predicted time ranges as .csv, .json or .parquet.",
+)
+@click.option("--background", metavar="NAME", help="Make the unlabeled time in labeled videos a class of this name.")
+@click.option("--group", metavar="COLUMN", help="Cross-validate by this column, such as subject.  [default: by video]")
+@click.option("--feature", metavar="NAME", help="Use only this feature or model.  [default: the best one]")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
+@_file_option("--figure", "Save the confusion matrix and the ranking as .png, .svg or .pdf.")
+@_file_option("--save-classifier", "Save the classifier as safetensors.")
+@_file_option("--classifier", "Apply a saved classifier. With --labels, also evaluate it on them.")
+@_choice_option("--method", ["linear", "knn"], "A linear probe, or k-nearest neighbors.")
+@click.option("--balance", is_flag=True, help="With linear: give rare classes as much weight as frequent ones.")
+@click.option("--neighbors", default=5, metavar="K", show_default=True, help="With knn: the neighbors that vote.")
+@click.option("--folds", default=5, metavar="N", show_default=True, help="Folds of the cross-validation.")
+@_choice_option("--overlap", ["refuse", "combine", "shortest"], "What to do where two labels overlap.")
+@click.option(
+    "--per", type=click.Choice(["step", "video"]), help="What to classify.  [default: step if labels have times]"
+)
+@_choice_option("--predict", ["unlabeled", "all"], "Which videos to predict.")
+@click.option(
+    "--smooth-seconds",
+    cls=AliasedOption,
+    aliases=("--smooth",),
+    type=float,
+    metavar="SECONDS",
+    help="Smoothing window.  [default: from the labels]",
+)
+@click.option("--key", metavar="NAME", help="Use only this output or saved layer, such as rgb or layer8.")
+@click.option(
+    "--label-column", default="label", metavar="COLUMN", show_default=True, help="The column with the classes."
+)
+@click.option("--video-root", metavar="DIR", help="The folder or pattern of the videos, if the table has IDs.")
+@click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
+@click.option("--source-fps", type=float, metavar="FPS", help="The frame rate, if the table has frame numbers.")
+def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
+    """Train a classifier on the features in FOLDER, cross-validate it by video, and label the other videos.
+
+    \b
+    Rank the features in the folder, and predict with the best:
+      video-features classify features/ --labels labels.csv -o predicted.csv
+    Find events among unlabeled time, and keep the classifier for new videos:
+      video-features classify features/ --labels events.csv --background none --save-classifier events.safetensors
+      video-features classify new/ --classifier events.safetensors -o predicted.csv
+    Train on data/train/CLASS/ and evaluate on data/test/CLASS/, or evaluate a saved classifier:
+      video-features classify features/ --labels data/
+      video-features classify new/ --classifier events.safetensors --labels held_out.csv
+
+    It needs: pip install "video_features[classify]".
+    """
+    from ...analysis.classification.classification import format_classification
+    from ...analysis.classification.classify import classify as run
+
+    extra = click.get_current_context().args  # a shell expands `--labels DIR/*` into several arguments
+    if extra and not labels:
+        raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
+    result = run(labels=[*labels, *extra] or None, **options, progress=True)
+    if as_json:
+        click.echo(dump_json(result.as_json(), indent=2))
+    else:
+        click.echo(format_classification(result, where_all="--output and --json have all"))
+    for name in ("save_classifier", "output", "figure"):
+        if options[name] is not None:
+            log.info("saved %s", escape_unprintable(display_location(options[name])))

@@ -1,0 +1,168 @@
+"""`video-features cut`: runs the job, and prints its outcomes and a summary as text or JSON lines."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ..._utils.signals import EXIT_INTERRUPTED
+from ..._utils.strict_json import dump_json
+from ...errors import escape_unprintable, pluralize
+from ...runner.run_counter import format_duration
+from .. import completion
+from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
+from ..hidden_aliases import AliasedOption
+from ..runs.option_groups import PRECUT_HELP
+from ..runs.run_job import progress_bar_hidden
+
+if TYPE_CHECKING:
+    from ...cutting.clip import Clip
+    from ...cutting.job import CutJob
+
+
+@click.command(short_help="Cut the rows of a segment table into video files.")
+@click.argument("table", shell_complete=completion.complete_file)
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--into",),
+    required=True,
+    metavar="DIR",
+    shell_complete=completion.complete_folder,
+    help="Output folder.",
+)
+@click.option("--copy", is_flag=True, help="Do not re-encode: fast and lossless, but clips are widened to keyframes.")
+@click.option("--fps", type=float, metavar="FPS", help="Frame rate of the clips.  [default: every frame]")
+@click.option(
+    "--size",
+    metavar="SIDE|WIDTHxHEIGHT",
+    help="480 scales the shorter side; 832x480 scales, then crops the center.  [default: the source's size]",
+)
+@click.option(
+    "--frames",
+    type=int,
+    metavar="N",
+    help="Keep the first N frames of each row. Shorter rows are reported and get no file; nothing is padded.",
+)
+@click.option("--audio/--no-audio", default=True, help="Keep or drop the audio.  [default: keep]")
+@click.option(
+    "--audio-stream",
+    metavar="INDEX|LANGUAGE",
+    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects]",
+)
+@click.option("--video-stream", metavar="INDEX|LANGUAGE", help="The same for video.")
+@click.option("--deinterlace", is_flag=True, help="Deinterlace with yadif.  [default: keep the fields and their order]")
+@click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
+@click.option("--crf", type=float, metavar="CRF", help="Quality of x264, from 0 (lossless) to 51.  [default: 18]")
+@click.option("--preset", metavar="NAME", help="Speed of x264, from ultrafast to veryslow.  [default: veryfast]")
+@click.option("--overwrite", is_flag=True, help="Replace clips whose row, source or settings have changed.")
+@click.option("--prune", is_flag=True, help="Remove the clips that `cut` wrote and that TABLE no longer has.")
+@click.option(
+    "--video-root",
+    metavar="DIR",
+    shell_complete=completion.complete_folder,
+    help="Folder or URL that the table's paths are relative to, or the folder that the videos were moved to.",
+)
+@click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
+@click.option("--source-fps", type=float, metavar="FPS", help="Frame rate of image folders and of frame numbers.")
+@click.option("-q", "--quiet", is_flag=True, help="Print only warnings and failures.")
+@click.option("--log-json", is_flag=True, help="Log to standard error as JSON, one object per line.")
+def cut(
+    table: str,
+    output: str,
+    overwrite: bool,
+    prune: bool,
+    video_root: str | None,
+    precut: bool | None,
+    quiet: bool,
+    log_json: bool,
+    **options: Any,
+) -> None:
+    """Write a file for each row of TABLE, with exactly the frames that `extract` selects for it.
+
+    \b
+      video-features cut hits.csv -o clips
+      video-features cut hits.csv -o clips --copy
+      video-features cut shots.csv -o dataset --fps 16 --size 832x480 --frames 81
+
+    TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Files are
+    named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
+    Runs are resumable, and only files that `cut` wrote are ever replaced or removed.
+    """
+    from ...cutting.clip import CutSettings
+    from ...cutting.job import CutJob
+
+    with handle_errors(as_json=log_json, quiet=quiet):
+        settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
+        job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root, precut=precut)
+        sys.exit(_cut_and_report(job, as_json=log_json, quiet=quiet))
+
+
+def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
+    """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
+    from tqdm.contrib.logging import logging_redirect_tqdm
+
+    from ...cutting.report import describe_clip, format_counts
+    from ...runner.engines.base import Observer
+    from ...runner.progress import ProgressObserver
+
+    began = time.monotonic()
+    observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
+    clips: list[Clip] = []
+    try:
+        with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
+            for _, clip in outcomes:
+                clips.append(clip)
+                with progress_bar_hidden():
+                    if as_json:
+                        click.echo(dump_json({"event": "outcome", **clip.as_json()}), err=True)
+                    elif clip.status == "failed" or not quiet:
+                        click.secho(describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
+    except KeyboardInterrupt:
+        left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
+        text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
+        click.echo(_to_json("interrupted", job, clips) if as_json else text, err=True)
+        return EXIT_INTERRUPTED
+    if as_json:
+        click.echo(_to_json("summary", job, clips), err=True)
+    elif not quiet:
+        click.echo(_summarize(job, clips, time.monotonic() - began), err=True)
+    return EXIT_FAILED if any(clip.status == "failed" for clip in clips) else EXIT_OK
+
+
+def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
+    from ...cutting.report import format_counts
+
+    text = format_counts(clips)
+    if job.removed:
+        text += f", {len(job.removed)} removed"
+    seconds_by_file = {clip.file: clip.seconds for clip in clips if clip.status == "done"}  # rows may share a file
+    seconds = sum(seconds_by_file.values())
+    if seconds:
+        text += f": {format_duration(seconds)} of clips in {format_duration(elapsed)}"
+    if any(clip.file for clip in clips):
+        text += f", in {escape_unprintable(str(job.folder))}"
+    widened = [clip for clip in clips if any(clip.widened_seconds)]
+    if widened:
+        before = max(clip.widened_seconds[0] for clip in widened)
+        after = max(clip.widened_seconds[1] for clip in widened)
+        text += (
+            f"\n--copy widened {pluralize(len(widened), 'clip')}, by up to {before:.2f} s before and {after:.2f} s "
+            "after the range; without it, clips are frame-exact"
+        )
+    return text
+
+
+def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
+    from ...cutting.report import count_statuses
+
+    counts = {status.replace(" ", "_"): count for status, count in count_statuses(clips).items()}
+    extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
+    counts |= {name: count for name, count in extra.items() if count}
+    return dump_json({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})

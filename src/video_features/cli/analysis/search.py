@@ -1,0 +1,80 @@
+"""`video-features search`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import click
+
+from ..._utils.hints import shell_quote
+from ..._utils.strict_json import dump_json
+from ...errors import escape_unprintable, pluralize
+from ...storage.paths.locations import display_location
+from .. import completion
+from ..hidden_aliases import AliasedOption
+
+CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` reads back
+
+
+@click.command(short_help="Find moments by text, image, example or spoken words.")
+@click.argument("folder", shell_complete=completion.complete_folder)
+@click.argument("text", nargs=-1)
+@click.option("--image", metavar="FILE", multiple=True, help="Find frames that resemble an image.")
+@click.option("--like", metavar="VIDEO[@TIME]", multiple=True, help="Find moments like a.mp4@12, a.mp4@12-15 or a.mp4.")
+@click.option("--said", metavar="WORDS", multiple=True, help="Find a word or a phrase in the outputs of `speech`.")
+@click.option(
+    "--queries", metavar="FILE", help="One text per line, or JSON Lines or CSV with query, image, like or said."
+)
+@click.option("--top", type=int, metavar="N", help="Hits per query.  [default: 10; with --said, all]")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save",),
+    metavar="FILE",
+    help="Save the hits as .csv, .json, .parquet, .edl or .otio.",
+)
+@click.option("--contact-sheet", metavar="FILE", help="Save one frame per hit in a .jpg or .png image.")
+@click.option("--json", "as_json", is_flag=True, help="Print the hits as JSON instead of a table.")
+@click.option(
+    "--pad-seconds",
+    cls=AliasedOption,
+    aliases=("--pad",),
+    default=0.0,
+    metavar="SECONDS",
+    help="Widen each hit on both sides.",
+)
+@click.option("--feature", metavar="NAME", help="The feature or model to use, if several fit the query.")
+@click.option("--min-score", type=float, metavar="COSINE", help="Omit hits with a lower score.")
+@click.option("--min-probability", type=float, metavar="P", help="With SigLIP: omit less probable hits, e.g. 0.01.")
+@click.option("--merge/--no-merge", default=True, help="Merge neighboring time steps into one hit.  [default: merge]")
+def search(folder: str, as_json: bool, **options: Any) -> None:
+    """Find the moments that match each TEXT, using the features in FOLDER.
+
+    \b
+    Index videos once, then search them and cut the hits out:
+      video-features extract siglip videos/ --fps 1 -o index
+      video-features search index "a dog jumps over a fence" --top 5 -o hits.csv
+      video-features cut hits.csv -o clips/
+    Other kinds of queries, each of which may be repeated:
+      video-features search index --image photo.jpg
+      video-features search index --like videos/a.mp4@12-15
+      video-features search index --said "gradient descent"
+    """
+    from ...analysis.search.hit_table import format_hits
+    from ...analysis.search.search import search as search_folder
+
+    hits = search_folder(folder, **options, progress=True)
+    if as_json:
+        click.echo(dump_json(hits.to_dicts(), indent=2))
+    else:
+        click.echo(format_hits(hits, style_query=partial(click.style, bold=True)))
+    if options["contact_sheet"]:
+        click.echo(f"{escape_unprintable(display_location(options['contact_sheet']))}: contact sheet", err=True)
+    if options["output"]:
+        name = escape_unprintable(display_location(options["output"]))
+        message = f"{name}: {pluralize(len(hits), 'hit')}"
+        if hits and options["output"].lower().endswith(CUT_SUFFIXES):
+            message += f"; `video-features cut {shell_quote(name)} -o clips` writes them as videos"
+        click.echo(message, err=True)

@@ -1,0 +1,189 @@
+"""`video-features weights list`, `fetch` and `verify`."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import click
+
+from ..._utils.hints import render
+from ..._utils.signals import raise_on_interrupt
+from ..._utils.strict_json import dump_json
+from ..._utils.text_tables import format_table
+from ...errors import VideoFeaturesError
+from ...models import lookup, registry
+from ...models.custom.arguments import open_feature
+from ...settings.parsing import get_model_name, get_model_setting
+from ...weights import Weights
+from ...weights.resolve import fetch_command, fetch_weights, find_local_weights, is_digest_published, verify_weights
+from ...weights.shards import checkpoint_size
+from .. import completion
+from ..error_handling import EXIT_FAILED, EXIT_OK
+
+log = logging.getLogger(__name__)
+
+
+@click.group()
+def weights() -> None:
+    """List, download or verify pretrained weights.
+
+    For cluster nodes without internet access, fetch the weights into a shared cache from a machine that has it.
+    """
+
+
+_optional_feature = click.argument("feature", required=False, shell_complete=completion.complete_feature)
+_model_option = completion.model_option("Only the weights of this model.")
+
+
+@weights.command("list")
+@_optional_feature
+@_model_option
+@click.option("--json", "as_json", is_flag=True, help="Print all details as JSON.")
+def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> None:
+    """List the weights of FEATURE or of all features: whether they are available locally, size, license and source.
+
+    For features that load any model from the Hugging Face Hub, only examples are listed; use --model for others.
+    --json adds the local path, full URL, published checksum, paper and training data.
+    """
+    if feature is not None:
+        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+    published = list(_iter_published_weights(feature, model_name))
+    if as_json:
+        click.echo(dump_json([_as_json(name, model, spec) for name, model, spec in published], indent=2))
+        return
+    rows = []
+    for name, model, spec in published:
+        title = model if feature else f"{name} {model}"
+        rows.append(_table_row(title, spec))
+    click.echo("\n".join(format_table(["MODEL", "LOCAL", "SIZE", "LICENSE", "SOURCE"], rows)))
+
+
+@weights.command("fetch")
+@click.argument("feature", shell_complete=completion.complete_feature)
+@_model_option
+def weights_fetch(feature: str, model_name: str | None) -> None:
+    """Download the weights of FEATURE into the cache, and verify them.
+
+    FEATURE can be a model, as for `extract`. Otherwise, the default model is fetched, or all weights of a feature that
+    has no choice of models. Cached files are downloaded again only if they are damaged.
+    """
+    raise_on_interrupt()
+    feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+    family = registry.family(feature)
+    default = get_model_name(family.Settings)
+    if model_name:
+        names = [model_name]
+    elif default is not None:
+        names = [default]
+    else:
+        names = list(family.list_models())
+    for name in names:
+        command = _fetch_command(feature, name)
+        with lookup.suggesting_feature(feature, model_name, "weights fetch"):
+            fetched = fetch_weights(family.published_weights(name), model=f"{feature} {name}", command=command)
+        click.echo(f"{name}  {fetched.path}  sha256 {fetched.sha256}")
+
+
+@weights.command("verify")
+@_optional_feature
+@_model_option
+def weights_verify(feature: str | None, model_name: str | None) -> None:
+    """Verify the local weights of FEATURE or of all features against their published checksums.
+
+    Checks the models that `video-features weights list` shows, or the one selected with --model. Exits with status
+    1 if a file is damaged, or if FEATURE has no local weights.
+    """
+    if feature is not None:
+        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+    seen: set[Path] = set()
+    is_damaged = False
+    for name, model, spec in _iter_published_weights(feature, model_name):
+        path = find_local_weights(spec)
+        if path is None or path in seen:
+            continue
+        seen.add(path)
+        try:
+            digest = verify_weights(path, spec, reread=True, command=_fetch_command(name, model))
+            result = "as published" if is_digest_published(path, spec) else "no published digest to compare with"
+            click.echo(f"{name} {model}  {path}  sha256 {digest}  {result}")
+        except VideoFeaturesError as error:
+            is_damaged = True
+            click.secho(f"{name} {model}  {render(error)}", fg="red", err=True)
+    if not seen:
+        subject = f"{feature} {model_name}" if model_name else f"the listed models of {feature or 'any feature'}"
+        command = fetch_command(feature or "FEATURE", model_name)
+        hint = "" if model_name else ", or check those of another one with --model"
+        click.echo(f"no weights of {subject} are on this machine; download them with `{command}`{hint}", err=True)
+    sys.exit(EXIT_FAILED if is_damaged or (feature and not seen) else EXIT_OK)
+
+
+def _as_json(feature: str, model: str, spec: Weights) -> dict[str, Any]:
+    path = find_local_weights(spec)
+    details = {
+        **asdict(spec, dict_factory=_with_json_keys),
+        "path": path and str(path),
+        "size_bytes": _size_bytes(spec, path),
+    }
+    return {"feature": feature, "model": model, "source": spec.source, **details}
+
+
+def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Also give the license under the key that sidecar files use."""
+    details = dict(fields)
+    details["licence"] = details["license"] = details["license"] or "unknown"
+    return details
+
+
+def _table_row(model: str, spec: Weights) -> list[str]:
+    path = find_local_weights(spec)
+    size = _size_bytes(spec, path)
+    megabytes = ""
+    if size is not None:
+        decimals = 0 if size >= 10e6 else 1
+        megabytes = f"{size / 1e6:.{decimals}f} MB"
+    license_text = spec.license or "unknown"
+    if spec.is_gated:
+        license_text += " (gated)"
+    return [model, "yes" if path else "no", megabytes, license_text, _short_source(spec)]
+
+
+def _size_bytes(spec: Weights, path: Path | None) -> int | None:
+    return checkpoint_size(path) if path and path.is_file() else spec.size_bytes
+
+
+def _short_source(spec: Weights) -> str:
+    """Return a repository, the host of a URL, or the name of an installed file."""
+    if spec.path is not None:
+        return spec.path.name
+    if not spec.url:
+        return spec.source.removeprefix("hf-hub:")
+    url = urlsplit(spec.url)
+    repository = url.path.split("/")[1:3] if url.hostname == "github.com" else []
+    return "/".join([url.hostname or "", *repository])
+
+
+def _fetch_command(feature: str, model: str) -> str:
+    has_choice = get_model_setting(registry.family(feature).Settings) is not None
+    return fetch_command(feature, model if has_choice else None)
+
+
+def _iter_published_weights(feature: str | None, model_name: str | None) -> Iterator[tuple[str, str, Weights]]:
+    """Yield (feature, model, weights). None selects all features or all models."""
+    names = [feature] if feature else registry.installed()
+    for name in names:
+        try:
+            family = registry.family(name)
+        except Exception as error:  # a broken plug-in must not hide the other features
+            if feature:
+                raise
+            log.warning("%s is skipped: %s", name, error)
+            continue
+        models = [model_name] if model_name else family.list_models()
+        for model in models:
+            yield name, model, family.published_weights(model)

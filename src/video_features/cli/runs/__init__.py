@@ -1,0 +1,1 @@
+"""The commands that run an extraction, and that report on its outputs or convert them."""

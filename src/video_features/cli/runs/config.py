@@ -1,0 +1,347 @@
+"""Config files: `video-features config` writes a template, and `extract --config FILE` reads one.
+
+A config is split into features, paths and settings. The keys of the reference tool (v-iashin/video_features) are
+accepted too, and those that do not apply here are dropped.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
+from typing import Any
+
+import click
+
+from ..._utils.hints import render, shell_quote
+from ...errors import OutputError, SettingsError, VideoFeaturesError
+from ...messages import Message, to_message
+from ...models import registry
+from ...models.custom.arguments import open_features
+from ...models.custom.model_file import check_not_a_model_file, is_model_file
+from ...models.lookup import Selection, format_config_command, is_input_path, resolve_settings, select_all
+from ...runner.request import Request, check_setting_name, merge_settings
+from ...settings.config_files import (
+    FEATURE_KEY,
+    normalize_setting_name,
+    read_config,
+    render_config_template,
+    split_setting_name,
+)
+from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
+from ...settings.recipes import find_recipe
+from ...settings.yaml_values import QuotedString
+from ...storage.paths.locations import parse_location
+from ...storage.write_guard import WriteGuard
+
+log = logging.getLogger(__name__)
+
+CONFIG_OPTION = "--config"
+RECIPE_OPTION = "--recipe"
+# The Python API, in contrast, writes no files and starts no processes unless asked to.
+CLI_DEFAULTS = {"output_path": "output", "isolate": True}
+
+# Keys that are not settings. `feature_type` and `video_paths` are the reference tool's spellings.
+FEATURE_TYPE_KEY = "feature_type"
+PATH_KEYS = ("paths", "video_paths")
+VIDEO_LIST_KEY = "file_with_video_paths"
+# Keys of the reference tool that have no effect here, because there are no temporary files.
+IGNORED_KEYS = {"tmp_path", "keep_tmp_files"}
+# Keys of the reference tool that only some features have.
+FEATURE_SPECIFIC_KEYS = {
+    *("model_name", "batch_size", "extraction_fps", "extraction_total", "stack_size", "step_size", "streams"),
+    *("flow_type", "side_size", "resize_to_smaller_edge", "finetuned_on", "pred_texts", "device_ids"),
+}
+
+
+@click.command(short_help="Write a config file template.")
+@click.argument("features", metavar="FEATURE[,FEATURE…]")
+@click.option("-o", "--output", metavar="FILE", help="File to write.  [default: standard output]")
+def config(features: str, output: str | None) -> None:
+    """Write a YAML config template for FEATURE, with every setting, its default and its help text commented out.
+
+    \b
+      video-features config r21d -o run.yaml
+      video-features extract --config run.yaml *.mp4
+
+    Command-line options take precedence over the file.
+    """
+    selections = select_all(open_features(features))
+    all_features = [selection.feature for selection in selections.values()]
+    sections = {}  # titled by feature, unless several models share it
+    for name, selection in selections.items():
+        is_shared = all_features.count(selection.feature) > 1
+        sections[name if is_shared else str(selection.feature)] = selection
+    classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
+    text = render_config_template(classes, CLI_DEFAULTS, resolve_settings(sections, {}))
+    if output is None:
+        click.echo(text, nl=False)
+        return
+    if os.path.lexists(parse_location(output)):  # probably edited by hand
+        raise OutputError(f"{output}: already exists; remove it, or give another --output")
+    WriteGuard().write_bytes(output, text.encode())
+    has_file = any(map(is_model_file, registry.split(features)))
+    command = f"extract {shell_quote(features)}" if has_file else "extract"
+    click.echo(f"{output}: edit it, then run: video-features {command} {CONFIG_OPTION} {output} PATH…", err=True)
+
+
+@dataclass(frozen=True)
+class ParsedConfig:
+    """The contents of a config file or a `key=value` command line.
+
+    Attributes:
+        list_files: Files that list further videos.
+        settings: Raw values, keyed by `name` or `feature.name`.
+        written_keys: The keys as the user spelled them, for error messages.
+        warnings: About keys of the reference tool that do not apply to these features.
+    """
+
+    features: Sequence[str] = ()
+    paths: tuple[str, ...] = ()
+    list_files: tuple[str, ...] = ()
+    settings: dict[str, Any] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
+    is_reference_syntax: bool = False
+    written_keys: tuple[str, ...] = field(default=(), compare=False)
+
+    def with_overrides(
+        self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
+    ) -> ParsedConfig:
+        """Apply command-line arguments on top of this config. Their inputs, if any, replace all of its inputs.
+
+        `names` are those of the run's extractors.
+        """
+        list_files: tuple[str, ...] = () if list_file is None else (list_file,)
+        if not paths and not list_files:
+            paths, list_files = self.paths, self.list_files
+        prefixes = [*registry.names(), *self.features, *names]  # what may precede a setting, as in `clip.fps`
+        merged = merge_settings(self.settings, settings, prefixes)
+        if self.is_reference_syntax:
+            for text in self.warnings:
+                log.warning(text)
+            if "devices" in settings:
+                merged.pop("device", None)
+            elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
+                merged["device"] = _device_or_cpu(merged["device"])
+        return ParsedConfig(self.features, paths, list_files, merged)
+
+    def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
+        """Validate the settings and build the request, with `paths` first and then the listed videos."""
+        settings = {**defaults, **self.settings}
+        video_root = settings.pop("video_root", None)
+        if video_root is not None and not self.list_files:
+            raise SettingsError(Message("{video_root} needs {file_with_video_paths}", file_with_video_paths="FILE"))
+        precut = coerce("precut", settings.pop("precut", None), bool | None)
+        if precut is not None and not self.list_files:
+            raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
+        request = Request.from_settings(features, settings, self.paths)
+        if not self.list_files:
+            return request
+        from ...inputs.video_lists import ListedVideos, iter_list
+
+        run = request.run
+        videos = chain.from_iterable(
+            iter_list(file, video_root, run.source_fps, precut=precut, uses_columns=request.uses_columns)
+            for file in self.list_files
+        )
+        # Even of a streamed list, read one video now, to fail early if the list cannot be read.
+        num_preloaded = 1 if run.streams_list else None
+        preloaded = list(islice(videos, num_preloaded))
+        if not self.paths and not run.streams_list:
+            return replace(request, videos=ListedVideos(preloaded, video_root), list_file=self.list_files[0])
+        return replace(request, videos=chain(self.paths, preloaded, videos))
+
+
+def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
+    """Read a config file and check its setting names. `features` defaults to those that the file names."""
+    where = f"{CONFIG_OPTION} {file}"
+    values = read_config_values(file, where, features)
+    try:
+        parsed = parse_config(values, features)
+    except SettingsError as error:
+        raise SettingsError(f"{where}: {error}") from error
+    selections = select_all(features or parsed.features)
+    known = {}
+    for name, (feature, _) in selections.items():
+        known[name] = get_setting_names(registry.family(feature).Settings)
+        if any(key.startswith(f"{feature}.") for key in parsed.settings):
+            known[feature] = known[name]
+    other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
+    see = format_config_command(selections)
+    for name in parsed.settings:
+        check_setting_name(name, known, where, also=other_keys, see=see, written_keys=parsed.written_keys)
+    return parsed
+
+
+def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
+    """Read a YAML file, accepting hyphens in setting names."""
+    values = read_config(file, where)
+    names = [*registry.names(), *features]
+    with suppress(SettingsError):  # `parse_config` reports it
+        names += _list_feature_names(values)
+    return {normalize_setting_name(key, names): value for key, value in values.items()}
+
+
+def prepend_features(args: Sequence[str]) -> list[str]:
+    """If the arguments of `extract` lack FEATURE, insert the features of `--recipe NAME` or `--config FILE`."""
+    if args and args[-1] in (CONFIG_OPTION, RECIPE_OPTION):
+        raise click.UsageError(f"Option '{args[-1]}' requires an argument.")
+    recipe = _last_option_value(args, RECIPE_OPTION)
+    file = _last_option_value(args, CONFIG_OPTION)
+    if (recipe is None and file is None) or (args and _looks_like_features(args[0])):
+        return list(args)
+    try:
+        if recipe is not None:
+            return [_join_as_argument(find_recipe(recipe).features), *args]
+        parsed = load_config_file(file or "")
+        features = parsed.features
+        recipe_in_file = parsed.settings.get("recipe")
+        if not features and recipe_in_file is not None:
+            features = list(find_recipe(recipe_in_file).features)
+    except SettingsError as error:
+        raise click.UsageError(render(error)) from None
+    if not features:
+        raise click.UsageError(
+            f"{CONFIG_OPTION} {file}: names no feature; add `feature: NAME` to it, or run `extract FEATURE …`"
+        )
+    return [_join_as_argument(features), *args]
+
+
+def _join_as_argument(features: Sequence[str]) -> str:
+    """Return the features of a config file or recipe as if they had been typed, which a model file must really be."""
+    argument = ",".join(features)
+    for name in registry.split(argument):
+        check_not_a_model_file(name)
+    return argument
+
+
+def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
+    """Split raw values into features, paths and settings, without checking setting names.
+
+    `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
+    """
+    named = _select_named(values, features)
+    extracted = select_all(features) if features else named
+    rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
+    if named:
+        rest = _keep_extracted(resolve_settings(named, rest), named, extracted)
+    paths: tuple[str, ...] = ()
+    for key in PATH_KEYS:
+        paths += to_string_tuple(key, rest.pop(key, None))
+    list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
+    extracted_features = [selection.feature for selection in extracted.values()]
+    known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
+    is_reference = FEATURE_TYPE_KEY in values
+    settings, warnings = {}, []
+    for name, value in rest.items():
+        # A section is None if everything in it is commented out.
+        is_empty_section = name in (*extracted, *extracted_features) and value is None
+        if is_empty_section or name in IGNORED_KEYS:
+            continue
+        if is_reference and name in FEATURE_SPECIFIC_KEYS - known:
+            if value is not None:
+                warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
+        else:
+            settings[name] = value
+    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
+
+
+def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
+    """Parse one path or name, or a list such as `[a.mp4, b.mp4]`. Raises SettingsError for anything else."""
+    if isinstance(value, str) and not isinstance(value, QuotedString) and value.lstrip().startswith("["):
+        with suppress(ValueError, RecursionError):  # a file name may start with a bracket
+            value = parse_list(value)
+    if value is None:
+        return ()
+    items = value if isinstance(value, list) else [value]
+    try:
+        return tuple(map(_to_path_string, items))
+    except ValueError:
+        raise SettingsError(f"{key}: expected a path or a list of paths, found {value!r}") from None
+
+
+def _last_option_value(args: Sequence[str], option: str) -> str | None:
+    value = None
+    for index, word in enumerate(args):
+        if word == "--":
+            break
+        if word == option and index + 1 < len(args):
+            value = args[index + 1]
+        elif word.startswith(f"{option}="):
+            value = word.partition("=")[2]
+    return value
+
+
+def _looks_like_features(word: str) -> bool:
+    """Return whether an argument is a list of features, possibly misspelled, rather than a path or an option."""
+    if all(name in registry.names() for name in registry.split(word)):
+        return True
+    if is_input_path(word) or word.startswith("-"):
+        return False
+    if any(map(is_model_file, registry.split(word))):
+        return True
+    with suppress(VideoFeaturesError):
+        return bool(select_all(word))
+    return bool(re.fullmatch(r"\w[\w,-]*", word))
+
+
+def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
+    """Return the features and models that raw values name."""
+    names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
+    return registry.split(",".join(names)) if names else []
+
+
+def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[str, Selection]:
+    """Return what the names in raw values stand for. A model from a file must also be among the given `features`."""
+    given = {str(feature): feature for feature in features}
+    selections: dict[str, Selection] = {}
+    for name in _list_feature_names(values):
+        try:
+            selections |= select_all([given.get(name, name)])
+        except SettingsError as error:
+            has_section = any(key.startswith(f"{name}.") for key in values)  # as in a saved config
+            if is_model_file(name) or not has_section:
+                raise
+            hint = "if it is your own model, pass its file: `video-features extract FILE.py --config …`"
+            raise SettingsError(to_message(error, hints=[hint])) from error
+    return selections
+
+
+def _keep_extracted(
+    settings: Mapping[str, Any], named: Mapping[str, Selection], extracted: Mapping[str, Selection]
+) -> dict[str, Any]:
+    """Drop the settings of the names that are not extracted. Those of a feature's only name pass to the feature."""
+    named_features = [selection.feature for selection in named.values()]
+    extracted_features = {selection.feature for selection in extracted.values()}
+    kept = {}
+    for key, value in settings.items():
+        name, setting = split_setting_name(key, [*named, *extracted])
+        if not name or name in extracted:
+            kept[key] = value
+        elif named_features.count(named[name].feature) == 1 and named[name].feature in extracted_features:
+            kept[f"{named[name].feature}.{setting}"] = value
+    return kept
+
+
+def _to_path_string(item: Any) -> str:
+    """Return a list item as text. Raises ValueError if it is blank or an unquoted `null`."""
+    text = list_item_to_str(item)
+    is_null = text == "null" and not isinstance(item, QuotedString)
+    if is_null or not text.strip():
+        raise ValueError
+    return text
+
+
+def _device_or_cpu(device: Any) -> str:
+    """Fall back to the CPU with a warning if the device is unavailable, as the reference tool does."""
+    from ...runtimes.devices import choose_device
+
+    try:
+        return str(choose_device(coerce("device", device, str | None)))
+    except SettingsError as error:
+        log.warning("%s; using the CPU instead", error)
+        return "cpu"

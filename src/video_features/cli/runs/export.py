@@ -1,0 +1,117 @@
+"""`video-features convert` and `video-features push`."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ...settings.parsing import check_not_empty
+from ...storage.paths.locations import absolute_path, is_remote
+from ..completion import complete_folder, folder_argument
+from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
+from ..hidden_aliases import AliasedOption
+
+if TYPE_CHECKING:
+    from ...outputs.export.segment_exports import Per
+
+CONVERT_FORMATS = (
+    "parquet",
+    "lance",
+    "hdf5",
+    "webdataset",
+    "safetensors",
+    "numpy",
+    "npy",
+    "pickle",
+    "pt",
+    "csv",
+    "json",
+    "srt",
+    "vtt",
+    "edl",
+    "otio",
+)
+
+
+@click.command(short_help="Convert extracted features to another format.")
+@folder_argument
+@click.option(
+    "--format",
+    cls=AliasedOption,
+    aliases=("--to",),
+    required=True,
+    type=click.Choice(CONVERT_FORMATS),
+    help="The target format.",
+)
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--into",),
+    metavar="DIR",
+    shell_complete=complete_folder,
+    help="Target folder or URL.  [default: FOLDER-FORMAT]",
+)
+@click.option(
+    "--per",
+    type=click.Choice(["shot", "sentence", "word"]),
+    help="Export one row or cue per shot, sentence or word. With it, parquet is a segment table too.",
+)
+@click.option("--overwrite", is_flag=True, help="Replace converted outputs with other settings, and other subtitles.")
+@click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
+def convert(folder: str, format: str, output: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
+    """Convert the finished outputs in FOLDER to another format. The originals are kept.
+
+    \b
+    parquet, lance, hdf5 and webdataset store many videos per file:
+      video-features convert output --format parquet
+    srt and vtt are subtitles from speech, named after each video:
+      video-features convert output --format srt -o videos
+    csv and json are tables of shots, sentences and words, for `extract` and `cut`.
+    edl and otio are shot lists for video editors.
+    Conversions are resumable. Outputs of v-iashin/video_features can be converted too.
+    """
+    from tqdm import tqdm
+
+    from ...runner.convert import convert as convert_outputs
+
+    check_not_empty("folder", folder)
+    has_name = is_remote(folder) or Path(folder).name not in ("", "..")
+    named_folder = folder.rstrip("/") if has_name else absolute_path(folder)
+    target = output or f"{named_folder}-{format}"
+    counts: Counter[str] = Counter()
+    outcomes = convert_outputs(folder, format, target, overwrite=overwrite, verify=verify, per=per)
+    with tqdm(outcomes, unit=" outputs", leave=False, disable=None) as progress_bar:
+        for outcome in progress_bar:
+            counts[outcome.status] += 1
+            if outcome.status == "failed":
+                tqdm.write(sanitize_message(outcome.reason), file=sys.stderr)
+    summary = ", ".join(f"{counts[status]} {status}" for status in ("done", "skipped", "failed") if counts[status])
+    click.echo(f"{target}: {summary or 'there were no finished outputs'}", err=True)
+    sys.exit(EXIT_FAILED if counts["failed"] else EXIT_OK)
+
+
+@click.command(short_help="Upload extracted features to the Hugging Face Hub.")
+@folder_argument
+@click.argument("target", metavar="hf://datasets/OWNER/NAME")
+@click.option("--dry-run", is_flag=True, help="Print the dataset card and the file names without uploading.")
+def push(folder: str, target: str, dry_run: bool) -> None:
+    """Upload the finished outputs in FOLDER as a dataset, with a card that describes how they were extracted.
+
+    New datasets are private. The uploaded metadata includes the paths of your videos. Uploads are resumable, and manual
+    edits to the dataset card are kept. Log in first with `hf auth login`.
+    """
+    from ...outputs.export.push import push as upload
+
+    card, names = upload(folder, target, dry_run=dry_run)
+    if dry_run:
+        click.echo(card)
+        click.echo("\n".join(names))
+    else:
+        click.echo(
+            f"{len(names)} files and the dataset card uploaded to https://huggingface.co/{target.removeprefix('hf://')}"
+        )

@@ -1,0 +1,367 @@
+"""`video-features extract`. Its options are generated from the settings of the selected features and of the run.
+
+Those are declared in `settings/`. `_utils/option_names.py` gives some a shorter name: `--fps` is `extraction_fps`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import sys
+from collections.abc import Container, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+import click
+from click.shell_completion import CompletionItem
+
+from ..._utils.hints import EXTRACT, ConfigKeys, render
+from ..._utils.option_names import find_spellings, preferred_option, to_option
+from ...errors import SettingsError
+from ...messages import ALIASES, to_message
+from ...models import lookup, registry
+from ...models.custom.arguments import open_features
+from ...runner.request import Request
+from ...runtimes.devices import assign_gpu_processes
+from ...settings import RunSettings
+from ...settings.feature_settings import DEFAULT_METAVAR
+from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setting_names, is_model_field
+from ...settings.validation import list_choices
+from ...settings.visual_settings import has_small_footprint
+from .. import completion
+from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
+from ..hidden_aliases import AliasedOption
+from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
+from .option_groups import PRECUT_HELP, GroupedCommand
+from .run_job import report_dry_run, run_and_report
+
+# Options can also be spelled like the settings: --batch_size as well as --batch-size.
+CONTEXT_SETTINGS = {
+    "help_option_names": ["-h", "--help"],
+    "token_normalize_func": lambda name: name.replace("_", "-"),
+    "max_content_width": 110,
+}
+SHORT_OPTIONS = {"output_path": ["-o"], "recursive": ["-r"]}
+# For the help of `extract` itself. The real options need a feature, and are built only once it is known.
+USUAL_OPTIONS = {
+    "--model NAME": "The model, if the feature has several. `video-features models FEATURE` lists them.",
+    "--fps FPS": "Frames sampled per second.  [default: for most features, every frame]",
+    "-o, --output DIR": "Output folder or URL.  [default: output]",
+    "--format FORMAT": "numpy, pt or pickle for files per video, or a dataset such as parquet.  [default: numpy]",
+    "--device NAME": "cpu, cuda:N or mps.  [default: all GPUs, or else the CPU]",
+    "-r, --recursive": "Take all videos in a folder and in its subfolders.",
+    "--from-list FILE": "Read the inputs from a text file, or from a table with paths and time ranges.",
+    "--overwrite": "Replace outputs that were computed with different settings.",
+    "--dry-run": "Print each video's duration and feature shapes, without extracting anything.",
+}
+
+
+class FeatureGroup(click.Group):
+    """A group whose subcommands are comma-separated lists of features. They are built on demand."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        own = filter(None, (option.get_help_record(ctx) for option in self.get_params(ctx)))
+        with formatter.section("Common options"):
+            formatter.write_dl([*USUAL_OPTIONS.items(), *own])
+        self.format_commands(ctx, formatter)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("Features"):
+            formatter.write_dl([(name, registry.summary(name)) for name in registry.names()])
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return registry.names()
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        is_option = incomplete.startswith("-")
+        return super().shell_complete(ctx, incomplete) if is_option else completion.complete_feature_list(incomplete)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, prepend_features(args))
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0].startswith("-"):
+            raise SettingsError(f"the feature comes first: {ctx.command_path} {self.subcommand_metavar}")
+        if not (ctx.resilient_parsing or set(registry.split(args[0])) & set(lookup.list_names())):
+            check_not_a_path(args[0])
+        try:
+            names = args[0] if ctx.resilient_parsing else open_features(args[0])  # completion runs no file
+            return args[0], _extract_command(lookup.select_all(names, use_hub=not ctx.resilient_parsing)), args[1:]
+        except SettingsError:
+            if ctx.resilient_parsing:  # during shell completion
+                return None, None, []
+            raise
+
+
+@click.group(
+    cls=FeatureGroup,
+    no_args_is_help=True,
+    subcommand_metavar="FEATURE[,FEATURE…] PATH… [--SETTING VALUE …]",
+    context_settings={"ignore_unknown_options": True},  # resolve_command explains where options belong
+)
+def extract() -> None:
+    """Extract one or more features from videos.
+
+    \b
+      video-features extract clip a.mp4 b.mkv --fps 1 -o features
+      video-features extract siglip,vggish videos/ -r --format parquet
+      video-features extract siglip,dinov2 videos/ --siglip.fps 1 --dinov2.fps 2
+      video-features extract facebook/dinov2-small frames/ --source-fps 25
+      video-features extract clip,resnet *.mp4 --clip.model RN50 --resnet.batch-size 32
+      video-features extract --recipe thumos14-i3d *.mp4
+
+    FEATURE is one of the features below, or a model: a name from `video-features models`, a timm model, a Hugging
+    Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
+
+    PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
+    several comma-separated features, each video is decoded only once; --FEATURE.SETTING applies a setting to one of
+    them. Runs are resumable: finished videos are skipped.
+
+    --config FILE reads settings from a YAML file, and also FEATURE and PATH if they are omitted. --recipe NAME applies
+    a benchmark's extraction settings and file layout; see `video-features recipes`.
+
+    Options follow FEATURE. `video-features extract FEATURE -h` lists the common options of a feature with its
+    defaults, and `video-features extract FEATURE --help` lists all of them.
+    """
+
+
+def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
+    features = {name: selection.feature for name, selection in selections.items()}
+
+    def run(**options: Any) -> None:
+        sys.exit(_run_extract(selections, **options))
+
+    run_fields = dataclasses.fields(RunSettings)
+    taken = _setting_names(features.values())
+    epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
+    command = GroupedCommand(
+        ",".join(features),
+        callback=run,
+        params=[
+            click.Argument(["paths"], nargs=-1, metavar="PATH…", shell_complete=completion.complete_file),
+            *_feature_options(features),
+            _make_option(
+                "file_with_video_paths",
+                *_option_names("file_with_video_paths", taken),
+                metavar="FILE",
+                shell_complete=completion.complete_file,
+                help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
+                "with columns such as path, start_seconds, end_seconds and id. - reads standard input.",
+            ),
+            click.Option(
+                ["--video-root"],
+                metavar="DIR",
+                shell_complete=completion.complete_folder,
+                help="Folder or URL that the listed paths are relative to, or a template with column names, such as "
+                "'videos/{youtube_id}.mp4' or 'videos/{youtube_id}_{time_start:06d}.mp4'.",
+            ),
+            click.Option(["--precut/--no-precut"], default=None, help=PRECUT_HELP),
+            click.Option(
+                [CONFIG_OPTION],
+                metavar="FILE",
+                help="YAML file with settings, features and paths. `video-features config FEATURE` writes a template.",
+            ),
+            *(option for field in run_fields for option in _setting_options(RunSettings, field, [], taken)),
+            *_reporting_flags(),
+        ],
+        help="\n\n".join(_describe_selection(*selection) for selection in selections.values()),
+        epilog=epilog,
+        context_settings=CONTEXT_SETTINGS,
+    )
+    return add_verbose_option(command)
+
+
+def _describe_selection(feature: str, model: str | None) -> str:
+    return registry.summary(feature) + (f" Selected model: {model}." if model else "")
+
+
+def _reporting_flags() -> list[click.Option]:
+    """Return the flags that are not settings, and so exist only in this command."""
+    flags = {
+        ("--dry-run",): "Print each video's duration, frame rate and feature shapes, without extracting anything.",
+        ("--profile",): "At the end, print the time spent on decoding, preprocessing, inference and writing.",
+        ("-q", "--quiet"): "Print only warnings and failures.",
+        ("--log-json",): "Log to standard error as JSON, one object per line.",
+    }
+    return [click.Option(names, is_flag=True, help=help) for names, help in flags.items()]
+
+
+def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
+    """Yield `--SETTING` and `--NAME.SETTING` for every setting. Help shows the former if all extractors share it.
+
+    `features` has the feature of each extractor, by name. `--FEATURE.SETTING` is accepted too.
+    """
+    taken = _setting_names(features.values())
+    classes = {feature: registry.family(feature).Settings for feature in features.values()}
+    fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
+    owners_by_setting: dict[str, list[str]] = {}
+    for feature, own_fields in fields.items():
+        for setting in own_fields:
+            owners_by_setting.setdefault(setting, []).append(feature)
+    shared = set()  # the settings that all features inherit from the same class
+    for setting, owners in owners_by_setting.items():
+        field = fields[owners[0]][setting]
+        if all(own_fields.get(setting) is field for own_fields in fields.values()):
+            shared.add(setting)
+        yield from _setting_options(classes[owners[0]], field, owners, taken, hidden=setting not in shared)
+    feature_by_prefix = features | {feature: feature for feature in classes}
+    for name, feature in feature_by_prefix.items():
+        for field in fields[feature].values():
+            hidden = field.name in shared or name not in features
+            yield from _setting_options(
+                classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
+            )
+
+
+def _setting_options(
+    cls: type,
+    field: dataclasses.Field[Any],
+    features: list[str],
+    taken: Container[str],
+    *,
+    prefix: str = "",
+    hidden: bool = False,
+) -> Iterator[click.Option]:
+    """Yield the option for a setting of `features` (none for a run setting), and a hidden one for each of its parts."""
+    help = render(field.metadata["help"], EXTRACT)
+    metavar = field.metadata["metavar"]
+    default = CLI_DEFAULTS.get(prefix + field.name, field.default)
+    if field.type in ("bool", bool):
+        flag = to_option(field.name)
+        if default:
+            flag += f"/--no-{flag.removeprefix('--')}"
+        short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
+        yield _make_option(field.name, [*short, flag], [], prefix, is_flag=True, default=None, help=help, hidden=hidden)
+        return
+    choices = list_choices(cls, field.name)
+    if choices and metavar == DEFAULT_METAVAR:
+        metavar = "|".join(choices)
+    if default not in (None, ""):
+        default_text = f"{default:g}" if isinstance(default, float) else default
+        help = f"{help}  [default: {default_text}]"
+    complete = completion.get_setting_completer(field, choices, features)
+    make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
+    names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
+    yield make_option(field.name, names, aliases, help=help, hidden=hidden)
+    for part in field.metadata["parts"]:  # such as `weights.rgb`
+        part_setting = f"{field.name}.{part}"
+        yield make_option(part_setting, [to_option(part_setting)], [], hidden=True)
+
+
+def _make_option(
+    setting: str, names: list[str], aliases: list[str], prefix: str = "", **attributes: Any
+) -> click.Option:
+    """Return a setting's option. With the prefix `clip.`, `--fps` becomes `--clip.fps`."""
+    # The prefix is added afterward, because click would split a declaration at the slash in a model's name.
+    aliases = [alias.replace("--", to_option(prefix), 1) for alias in aliases]
+    option = AliasedOption([*names, "value"], aliases=aliases, **attributes)
+    option.name = prefix + setting
+    option.opts = [name.replace("--", to_option(prefix), 1) for name in option.opts]
+    option.secondary_opts = [flag.replace("--no-", to_option(f"no-{prefix}"), 1) for flag in option.secondary_opts]
+    return option
+
+
+def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> tuple[list[str], list[str]]:
+    """Return the spellings that help lists, and the hidden ones: `["-o", "--output"], ["--output-path"]`.
+
+    `taken` holds the names of the features' settings, which take precedence over a short name.
+    """
+    letters = SHORT_OPTIONS.get(setting, [])
+    short_name = ALIASES.get(setting)
+    if is_model and "model_name" not in taken:  # such as RAFT's `finetuned_on`
+        short_name = ALIASES["model_name"]
+    if short_name is None or short_name in taken:
+        return [*letters, to_option(setting)], []
+    return [*letters, to_option(short_name)], [to_option(setting)]
+
+
+def _setting_names(features: Iterable[str]) -> set[str]:
+    return {name for feature in features for name in get_setting_names(registry.family(feature).Settings)}
+
+
+def _run_extract(
+    selections: dict[str, lookup.Selection],
+    /,
+    *,
+    paths: tuple[str, ...],
+    config: str | None,
+    dry_run: bool,
+    profile: bool,
+    quiet: bool,
+    log_json: bool,
+    **options: Any,
+) -> int:
+    """Combine the options with the config file, run the extraction, and return the exit status."""
+    names = lookup.list_selected(selections)
+    with handle_errors(as_json=log_json, quiet=quiet):
+        settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
+        list_file = settings.pop("file_with_video_paths", None)
+        _check_inputs(names, paths, list_file)
+        parsed = ParsedConfig() if config is None else load_config_file(config, names)
+        config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
+        settings = lookup.resolve_settings(selections, settings, parsed.settings)
+        with _keep_spelling_of(config_keys, parsed.written_keys):
+            request = parsed.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
+        if not request.videos and not request.run.retry_failed:
+            raise SettingsError("no videos: give one or more paths, or --from-list FILE")
+        if dry_run:
+            return report_dry_run(request)
+        request = dataclasses.replace(request, run=_use_all_gpus(request))
+        return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
+
+
+def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | None) -> None:
+    """Raise SettingsError for a feature or a setting in place of a path, and for a folder in place of a list."""
+    features = set(lookup.list_names())
+    missing = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
+    others = [path for path in missing if path in features]
+    if others:
+        joined = ",".join([*names, *others])
+        raise SettingsError(f"{others[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`")
+    options: set[str] = set()
+    for param in click.get_current_context().command.params:
+        options.update(param.opts, getattr(param, "aliases", ()))
+    for path in missing:
+        key, equals, value = path.partition("=")
+        if equals and to_option(key) in options:
+            raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
+    if list_file is not None and os.path.isdir(list_file):  # noqa: PTH112
+        raise SettingsError(f"--from-list {list_file}: is a folder; to read the videos in it, remove --from-list")
+
+
+def _strip_prefixes(names: Iterable[str]) -> set[str]:
+    """Return `batch_size` for `clip.batch_size`."""
+    return {name.rpartition(".")[2] for name in names}
+
+
+@contextmanager
+def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Iterator[None]:
+    """Make an error about settings from the config file name their keys, not options that were never given."""
+    try:
+        yield
+    except SettingsError as error:
+        named = to_message(error).setting_names
+        if named and named <= config_keys:
+            raise SettingsError(render(error, ConfigKeys(find_spellings(written_keys)))) from error
+        raise
+
+
+def _use_all_gpus(request: Request) -> RunSettings:
+    """Spread a run without an explicit device over all local GPUs, with at most one process per video."""
+    run, videos = request.run, request.videos
+    if run.engine != "local" or run.device is not None or run.devices is not None or not run.in_processes:
+        return run
+    if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
+        return run
+    gpus = assign_gpu_processes(are_small=all(map(has_small_footprint, request.features.values())))
+    # An idle process would still take its share of the CPU cores. Only count files: a folder may hold many videos.
+    if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
+        gpus = gpus[: len(videos)]
+    if len(gpus) > 1:
+        return dataclasses.replace(run, devices=tuple(gpus))
+    if not gpus:
+        return run
+    return dataclasses.replace(run, device=gpus[0])

@@ -1,0 +1,97 @@
+"""Groups the options in the help of `video-features extract FEATURE`: `-h` has the common ones, `--help` all."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+import click
+
+from ...settings.shared import Group, list_settings
+
+COMMON_GROUP = "Common options"
+MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are specific to a family
+# {title: its options, in the order shown}. A group stands for its shared settings, except for the common ones.
+GROUPS: dict[str, list[str | Group]] = {
+    COMMON_GROUP: [
+        "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths",
+        "recursive overwrite prune dry_run",
+    ],
+    MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "normalize show_pred pred_texts"],
+    "Sampling and preprocessing": [
+        Group.RATE,
+        Group.FRAMES,
+        Group.SKIPPING,
+        Group.STEPS,
+        Group.CLIPS,
+        "hop_seconds",
+        Group.SEGMENTS,
+        Group.REGION,
+        Group.SIZE,
+        Group.PIXELS,
+        "side_size resize_to_smaller_edge preprocessing",
+    ],
+    "Input": ["pattern video_root precut source_fps config recipe"],
+    "Output": [Group.STORAGE, "flow_dtype preview layout input_root verify quiet verbose log_json profile"],
+    "Devices and speed": ["devices", Group.SPEED, "batch_across_videos memory_limit"],
+    "Large runs and clusters": [
+        "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds",
+        "engine address workers cpus_per_worker gpus_per_worker",
+    ],
+    "Unusual files": [Group.RENDERING, Group.DECODING],
+}
+SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
+PRECUT_HELP = "The listed files are already cut to their rows: read each whole.  [default: decided by their lengths]"
+
+
+class GroupedCommand(click.Command):
+    """A command whose help lists the options under the titles of `GROUPS`."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.add_help_option = False
+        for flag, help in (("-h", "Show the common options."), ("--help", "Show all options.")):
+            self.params.append(
+                click.Option([flag], is_flag=True, is_eager=True, expose_value=False, callback=_show_help, help=help)
+            )
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        groups: dict[str, list[tuple[str, str]]] = {title: [] for title in GROUPS}
+        for option in sorted(self.get_params(ctx), key=_position):
+            record = option.get_help_record(ctx) if isinstance(option, click.Option) else None
+            if record:
+                title, _ = _position(option)
+                groups[title].append(record)
+        if ctx.meta.get(SHORT_HELP_KEY):
+            groups = {COMMON_GROUP: groups[COMMON_GROUP]}
+        for title, records in groups.items():
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
+
+
+def _show_help(context: click.Context, option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        context.meta[SHORT_HELP_KEY] = "-h" in option.opts
+        click.echo(context.get_help(), color=context.color)
+        context.exit()
+
+
+def _position(option: click.Parameter) -> tuple[str, int]:
+    """Return the title of an option's group, and its rank there. Unlisted options come last."""
+    positions = _list_positions()
+    if option.callback is _show_help:
+        return COMMON_GROUP, len(positions)
+    setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`
+    return positions.get(setting, (MODEL_GROUP, len(positions)))
+
+
+@cache
+def _list_positions() -> dict[str, tuple[str, int]]:
+    positions: dict[str, tuple[str, int]] = {}
+    for title, entries in GROUPS.items():
+        for entry in entries:
+            names = list_settings(entry) if isinstance(entry, Group) else entry.split()
+            for name in names:
+                positions.setdefault(name, (title, len(positions)))
+    return positions

@@ -1,0 +1,261 @@
+"""Runs a job or a dry run, and prints its outcomes and a summary as text or JSON lines."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from ..._utils.hints import render
+from ..._utils.logs import is_verbose
+from ..._utils.signals import EXIT_INTERRUPTED
+from ..._utils.strict_json import dump_json
+from ...errors import VideoFeaturesError, escape_unprintable, failure_category
+from ...inputs.similar_files import FileSuggester
+from ...messages import to_message
+from ...results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
+from ...results.selectors import format_output_title
+from ...runner.request import Request
+from ...runner.run_counter import RunCounter, describe_changes, format_duration
+from ...storage.paths.locations import display_location
+from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
+
+if TYPE_CHECKING:
+    from ...runner.dry_run import Plan
+
+# {key in the JSON output of --profile: name in its text output}
+ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading models"}
+
+
+def run_and_report(
+    request: Request, *, as_json: bool = False, profile: bool = False, quiet: bool = False, with_logits: bool = False
+) -> int:
+    """Run a request, printing each outcome and a summary, and return the exit status.
+
+    Predictions go to standard output, everything else to standard error. `with_logits` prints predictions in the
+    reference tool's format: one table per time step.
+    """
+    from ...runner.job import Job
+
+    began = time.monotonic()
+    job = Job(request, checks_paths=True)  # prints the first line, so it comes before the slow imports below
+    from tqdm import tqdm
+    from tqdm.contrib.logging import logging_redirect_tqdm
+
+    from ...runner.engines.base import Observer
+    from ...runner.progress import ProgressObserver
+
+    summary = RunCounter(job.total, len(job.names), began, job.root)
+    observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
+    printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
+    extracted: dict[str, Outcome] = {}
+    try:
+        with logging_redirect_tqdm(tqdm_class=tqdm):
+            pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
+            for outcome in job.outcomes(observer):
+                summary.add(outcome)
+                if outcome.status == "done":
+                    extracted[outcome.extractor_name] = outcome
+                pending.append(outcome)
+                if len(pending) < len(job.names):
+                    continue
+                if as_json:
+                    for item in pending:
+                        click.echo(dump_json({"event": "outcome", **item.as_json()}), err=True)
+                elif not quiet or not all(map(_is_plain_skip, pending)):
+                    with progress_bar_hidden():
+                        printer.add(pending)
+                pending.clear()
+    except KeyboardInterrupt:
+        printer.flush()
+        how_to_continue = "no file is half-written. Rerun the same command to continue; unfinished videos start over"
+        text = f"interrupted: {summary.counts()}, {summary.left()}; {how_to_continue}"
+        _print_summary(text, summary, as_json, "interrupted")
+        return EXIT_INTERRUPTED
+    except VideoFeaturesError:
+        if as_json or summary.has_outcomes:
+            _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
+        raise
+    printer.flush()
+    job.convert_in_background(extracted)
+    summary.finish(job.num_missing, job.num_pruned)
+    if as_json or (summary.has_news and not quiet):
+        _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
+    if profile:
+        _print_profile(observer.seconds, as_json)
+    return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+def _is_plain_skip(outcome: Outcome) -> bool:
+    return outcome.status == "skipped" and (outcome.features is None or outcome.features.predictions is None)
+
+
+@dataclass
+class OutcomePrinter:
+    """Prints the outcomes of one video after another. See `print_outcome` for the attributes.
+
+    If a run begins with a model's failure, its repeats are held back: one error replaces them if the run stops early.
+    """
+
+    quiet: bool
+    with_speed: bool
+    with_logits: bool
+    _suggester: FileSuggester = field(default_factory=FileSuggester)
+    _held_back: list[Outcome] = field(default_factory=list)
+    _first_failures: set[str] = field(default_factory=set)  # their categories
+    _has_extracted: bool = False
+
+    def add(self, outcomes: Sequence[Outcome]) -> None:
+        self._has_extracted |= any(outcome.status == "done" for outcome in outcomes)
+        categories = {failure_category(outcome.reason, outcome.location) for outcome in outcomes}
+        is_repeat = all(outcome.fault == "model" for outcome in outcomes) and categories <= self._first_failures
+        self._held_back += _merge_failures(outcomes)
+        if self._has_extracted or not is_repeat:
+            self.flush()
+        if not self._has_extracted and any(outcome.fault == "model" for outcome in outcomes):
+            self._first_failures |= categories
+
+    def flush(self) -> None:
+        for outcome in self._held_back:
+            reason = outcome.reason
+            if outcome.status == "failed":
+                reason = self._suggester.annotate(reason, outcome.location)
+            if outcome.fault == "model" and not is_verbose():
+                reason = to_message(reason, hints=[TRACEBACK_HINT])
+            shown = replace(outcome, reason=reason)
+            print_outcome(shown, quiet=self.quiet, with_speed=self.with_speed, with_logits=self.with_logits)
+        self._held_back.clear()
+
+
+def report_dry_run(request: Request) -> int:
+    """Print the expected outputs of each video, and return the exit status: 1 if any video would fail."""
+    from ...runner.dry_run import DryRun
+
+    failures: set[tuple[str, str]] = set()  # a failure of the feature itself repeats for every video; print it once
+    suggester = FileSuggester()
+    dry_run = DryRun(request)
+    changes: Counter[str] = Counter()
+    for plan in dry_run.iter_plans():
+        _print_plan(plan, request, with_actions=dry_run.has_outputs)
+        changes[plan.change] += 1
+        for name, reason in plan.reasons.items():
+            if (name, reason) not in failures:
+                failures.add((name, reason))
+                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
+    removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
+    for removal in removals:
+        click.echo(f"would remove {removal}")
+    if dry_run.has_outputs:
+        click.echo(describe_changes(changes))
+    return EXIT_FAILED if failures else EXIT_OK
+
+
+def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = True, with_logits: bool = False) -> None:
+    """Print one line for an outcome, then its predictions.
+
+    `with_speed` is only meaningful for a single video: otherwise, its time includes waiting for others to fill a batch.
+    """
+    if outcome.status in ("failed", NOT_APPLICABLE):
+        if outcome.status == "failed" or not quiet:
+            status = f"failed on {outcome.worker}" if outcome.worker and outcome.error else outcome.status
+            _print_problem(status, outcome.extractor_name, outcome.reason)
+        return
+    if not quiet:
+        click.echo(_format_outcome(outcome, with_speed=with_speed), err=True)
+    if outcome.features is None or outcome.features.predictions is None:
+        return
+    for key, steps in outcome.features.predictions.items():
+        output = format_output_title(outcome.extractor_name, outcome.feature, key)
+        title = f"{escape_unprintable(outcome.location)}  {output}"
+        if with_logits:
+            tables = [
+                f"{title}  {step.start_seconds:.2f}–{step.end_seconds:.2f} s\n{step.as_table()}\n" for step in steps
+            ]
+            click.echo("\n".join(tables))
+        else:
+            click.echo("\n  ".join([title, *format_predictions(steps)]))
+
+
+@contextmanager
+def progress_bar_hidden() -> Iterator[None]:
+    """Clear the progress bar while the block prints to standard error."""
+    from tqdm import tqdm
+
+    # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
+    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
+        yield
+
+
+def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
+    merged: dict[tuple[str, ...], Outcome] = {}
+    for outcome in outcomes:
+        name = outcome.extractor_name
+        is_problem = outcome.status in ("failed", NOT_APPLICABLE)
+        key = (outcome.status, outcome.reason) if is_problem else (outcome.status, outcome.reason, name)
+        if key in merged:
+            merged[key] = replace(merged[key], extractor_name=f"{merged[key].extractor_name}, {name}")
+        else:
+            merged[key] = outcome
+    return list(merged.values())
+
+
+def _print_summary(text: str, summary: RunCounter, as_json: bool, event: str) -> None:
+    click.echo(dump_json({"event": event, **summary.as_json()}) if as_json else text, err=True)
+
+
+def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
+    if as_json:
+        click.echo(dump_json({"event": "profile", "seconds": seconds}), err=True)
+        return
+    if not seconds:
+        click.echo("no videos were processed, so there is no profile", err=True)
+        return
+    click.echo("time spent by all threads, which run in parallel:", err=True)
+    for activity, spent in sorted(seconds.items(), key=lambda item: -item[1]):
+        click.echo(f"{spent:10.2f} s  {ACTIVITY_NAMES.get(activity, activity)}", err=True)
+
+
+def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
+    """Return a line such as `done: a.mp4: clip (10, 512) → output/clip/a_clip.npy (1.2 s)`."""
+    assert outcome.features is not None
+    name, feature = outcome.extractor_name, outcome.feature
+    outputs = []
+    for key, shape in outcome.features.shapes.items():
+        title = key if name == feature else format_output_title(name, feature, key)
+        outputs.append(f"{title} {shape}")
+    shapes = ", ".join(outputs)
+    previews = (path for path in outcome.files if str(path).endswith(".mp4"))
+    files = [*outcome.files[:1], *previews]
+    where = f" → {' and '.join(map(display_location, files))}" if files else ""
+    remark = render(outcome.reason)
+    if outcome.status == "done" and not outcome.reason:
+        remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
+    return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
+
+
+def _format_speed(outcome: Outcome) -> str:
+    elapsed = f"{outcome.elapsed_seconds:.1f} s"
+    if not outcome.video_seconds or not outcome.elapsed_seconds:
+        return elapsed
+    return f"{elapsed}, {format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)}"
+
+
+def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
+    from ...runner.dry_run import describe_plan
+
+    for line in describe_plan(plan, request.get_feature, with_actions=with_actions):
+        click.echo(line)
+    for name, reason in plan.not_applicable.items():
+        _print_problem(NOT_APPLICABLE, name, reason)
+
+
+def _print_problem(status: str, name: str, reason: str) -> None:
+    line = escape_unprintable(f"{status}: {name}: {render(reason)}")
+    click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)

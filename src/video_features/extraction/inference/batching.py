@@ -1,0 +1,329 @@
+"""The background work of a stream: preprocesses chunks of items, and runs the model on batches of their windows."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Executor, Future
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property, partial
+from itertools import groupby
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from ...errors import MediaError
+from ...media import Frame
+from ...messages import Hint, Message, either
+from ...runtimes.base import Array, retained_bytes
+from ...runtimes.gpu_allocator import retry_with_spilling
+from ...runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
+from ...runtimes.model_runner import ModelRunner, concatenate_outputs
+from ...runtimes.thread_pools import get_thread_pools
+from ...runtimes.timing import timed
+from ..predictions.class_scores import ClassScores
+from ..predictions.zero_shot import ZeroShotHead
+from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
+from ..sampling.audiovisual_sampler import FrameWithAudio
+from ..sampling.base import AudioExcerpt
+from ..stream import Stream
+from ..time_steps import EmbeddingSpan, TimedEmbedding
+from .model_host import ModelHost
+
+InputItem = Frame | AudioExcerpt | TimedEmbedding
+
+# Peak until a frame is preprocessed: 1.5 to 3 bytes as decoded, 3 in RGB, and up to 12 as floats or 4 in PIL.
+BYTES_PER_PIXEL = 16
+
+
+class PreprocessingChunk:
+    """Consecutive items of one video, preprocessed by one thread.
+
+    One task per item would be slower: threads would switch more often, and lose their data from the CPU cache.
+    """
+
+    def __init__(self, stream: Stream, items: Sequence[InputItem], runner: ModelHost | None = None) -> None:
+        self._stream = stream
+        self._runner = runner
+        self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk
+        reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
+        self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
+        self._encoded: dict[int, tuple[Future[list[Any]], int]] = {}  # {position: (encodings, index into them)}
+
+    def encode(self, positions: Iterable[int], batch_size: int) -> None:
+        """Start the model's `encode` on those of these items that have not been encoded yet."""
+        new = [position for position in positions if position not in self._encoded]
+        if new:
+            encodings = get_thread_pools().inference.submit(self._encode, new, batch_size)
+            self._encoded |= {position: (encodings, index) for index, position in enumerate(new)}
+
+    def value(self, position: int) -> Any:
+        """Wait for an item, and return its encoding if there is one, or else the preprocessed item."""
+        if position not in self._encoded:
+            return self.preprocessed.result()[position]
+        encodings, index = self._encoded[position]
+        return encodings.result()[index]
+
+    def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
+        device_transform = None if self._runner is None else self._runner.device_transform
+        try:
+            with timed("preprocessing"):
+                if device_transform is not None:
+                    results: list[Any] = device_transform(items)  # type: ignore[arg-type]  # they are frames
+                else:  # free each frame as soon as it is preprocessed
+                    results = [np.asarray(_preprocess_item(self._stream, items.popleft())) for _ in range(len(items))]
+        finally:
+            items.clear()
+            reservation.release()
+        self._reservations.append(get_memory_budget().reserve(sum(map(retained_bytes, results))))
+        return results
+
+    def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
+        """Run the model's `encode` on the items at these positions, in batches of one shape."""
+        assert self._runner is not None
+        results: list[Any] = []
+        preprocessed = self.preprocessed.result()
+        selected = [preprocessed[position] for position in positions]
+        for _, same_shape in groupby(selected, key=lambda array: array.shape):
+            arrays = list(same_shape)
+            for start in range(0, len(arrays), batch_size):
+                encodings, num_bytes = self._runner.model.encode(arrays[start : start + batch_size], batch_size)
+                self._reservations.append(get_memory_budget().reserve(num_bytes))
+                results += encodings
+        return results
+
+
+def _preprocess_item(stream: Stream, item: InputItem) -> Array:
+    if isinstance(item, TimedEmbedding):
+        return stream.preprocess(item.value)
+    if isinstance(item, FrameWithAudio):
+        return stream.preprocess((item.rgb, item.samples))
+    if isinstance(item, Frame):
+        return stream.preprocess_frame(item)
+    return stream.preprocess(item.samples)
+
+
+def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
+    """Return the peak memory of the frames among the items. Raises MediaError if a single one exceeds the limit."""
+    limit = get_memory_budget().limit
+    total = 0
+    for item in items:
+        if not isinstance(item, Frame) or item.size is None:
+            continue
+        height, width = item.size
+        needed = height * width * BYTES_PER_PIXEL
+        if needed > limit:
+            cause = Message(
+                "a frame of {} × {} pixels needs {}, more than the {memory_limit} of {}",
+                width,
+                height,
+                format_gigabytes(needed),
+                format_gigabytes(limit),
+            )
+            raise MediaError(cause, hints=[either(Hint("raise {memory_limit}"), "downscale the video")])
+        total += needed
+    return total
+
+
+class ItemRef(NamedTuple):
+    """A reference to one item of a preprocessing chunk."""
+
+    span: EmbeddingSpan
+    chunk: PreprocessingChunk
+    position: int
+    excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate_embeddings`
+
+
+@dataclass(frozen=True, eq=False)
+class PendingWindow:
+    """A window whose embedding is yet to be computed."""
+
+    items: Sequence[ItemRef]
+    padding: int  # how many of the last items only fill the window
+    first_chunk: Future[Sequence[Any]]  # identifies the video, and has the shape that all its items must have
+    allows_any_shape: bool = False  # the audio of time steps differs in length
+
+    def check_shape(self, model: str) -> tuple[int, ...]:
+        """Wait for preprocessing and return the items' shape. Raises MediaError if it changes within the video."""
+        expected: tuple[int, ...] = self.first_chunk.result()[0].shape
+        for item in self.items:
+            actual = item.chunk.preprocessed.result()[item.position].shape
+            if self.allows_any_shape:
+                expected = actual
+            if actual != expected:
+                before, after = (" × ".join(map(str, shape)) for shape in (expected, actual))
+                raise MediaError(
+                    f"the frame size changes at {float(item.span.seconds):.2f} s, and {model} needs one size "
+                    f"(preprocessed to {before} before, {after} after); split the video there or re-encode it"
+                )
+        return expected
+
+    def to_embedding(self, stream: Stream, value: Array, scores: ClassScores | None) -> TimedEmbedding:
+        """Attach the window's time range, padding and predicted classes to the model's output for it."""
+        spans = [item.span for item in self.items]
+        padding = self.padding + sum(span.padding for span in spans)
+        steps = () if stream.steps is None else stream.steps.spans(spans, self.padding, len(value))
+        span = EmbeddingSpan(spans[0].seconds, spans[-1].end_seconds, padding).with_scores(scores)
+        return TimedEmbedding(span, value, steps)
+
+
+WindowResults = dict[PendingWindow, TimedEmbedding | Exception]
+
+
+class Batch:
+    """Windows that share a forward pass."""
+
+    def __init__(self, stream: Stream, model: ModelRunner, size: int, pool: Executor) -> None:
+        self.windows: list[PendingWindow | None] = []  # None replaces a canceled window
+        self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
+        self._pool = pool
+        self._stream = stream
+        self._model = model
+        self._size = size
+
+    def submit(self) -> None:
+        """Start the batch. It waits only for its own chunks, which were submitted earlier."""
+        if self._stream.encodes:
+            positions: dict[PreprocessingChunk, dict[int, None]] = {}  # ordered sets
+            for window in self._list_uncanceled():
+                for item in window.items:
+                    positions.setdefault(item.chunk, {})[item.position] = None
+            for chunk, needed in positions.items():
+                chunk.encode(needed, self._size)
+        self._pool.submit(self._run)
+
+    def _list_uncanceled(self) -> list[PendingWindow]:
+        return [window for window in self.windows if window is not None]
+
+    def _run(self) -> None:
+        """Compute the windows, grouped by shape, and publish each one's embedding or error in `results`."""
+        results: WindowResults = {}
+        by_shape: dict[tuple[int, ...], list[PendingWindow]] = {}
+        for window in self._list_uncanceled():
+            try:
+                by_shape.setdefault(window.check_shape(self._stream.model), []).append(window)
+            except Exception as error:  # fails this window only, not the rest of the batch
+                results[window] = error
+        for shape, windows in by_shape.items():
+            results |= self._compute_group(shape, windows)
+        self.results.set_result([results.get(window) if window else None for window in self.windows])
+
+    def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
+        try:
+            embeddings = compute_embeddings(self._stream, self._model, self._size, shape, windows)
+            return dict(zip(windows, embeddings, strict=True))
+        except Exception as error:
+            videos = dict.fromkeys(window.first_chunk for window in windows)
+            if len(videos) == 1:
+                return dict.fromkeys(windows, error)
+        results: WindowResults = {}
+        for video in videos:  # retry separately, so that one video cannot fail the others in its batch
+            results |= self._compute_group(shape, [window for window in windows if window.first_chunk is video])
+        return results
+
+
+class WindowCounter:
+    """Counts how many of the windows that one feature has submitted for one video are computed."""
+
+    def __init__(self) -> None:
+        self._num_submitted = 0
+        self._num_computed = 0
+        self._lock = threading.Lock()  # batches finish in several threads
+
+    @property
+    def computed_share(self) -> float:
+        return self._num_computed / max(1, self._num_submitted)
+
+    def add(self, batch: Batch) -> None:
+        """Count one window of this batch."""
+        self._num_submitted += 1
+        batch.results.add_done_callback(self._count_computed)
+
+    def _count_computed(self, results: object) -> None:
+        with self._lock:
+            self._num_computed += 1
+
+
+class Batcher:
+    """Holds each stream's incomplete batch. With `across_videos`, it is filled up with windows of the next video."""
+
+    def __init__(self, *, across_videos: bool = False) -> None:
+        self.across_videos = across_videos
+        self._open: dict[int, Batch] = {}  # by id(stream): a plug-in's subclass may be unhashable
+
+    @cached_property
+    def _pool(self) -> Executor:
+        return get_thread_pools().inference  # lazily, because the device determines the number of threads
+
+    def add(
+        self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow]
+    ) -> list[tuple[Batch, int]]:
+        """Return each window's batch and its index there. A batch starts as soon as it has `size` windows."""
+        slots = []
+        for window in windows:
+            if id(stream) not in self._open:
+                self._open[id(stream)] = Batch(stream, model, size, self._pool)
+            batch = self._open[id(stream)]
+            slots.append((batch, len(batch.windows)))
+            batch.windows.append(window)
+            model.forecast.add_window(stream.crops)
+            if len(batch.windows) >= size:  # greater if the size was reduced to fit in memory
+                self.flush(stream)
+        return slots
+
+    def flush(self, stream: Stream) -> None:
+        """Start the stream's batch, even if it is not full."""
+        if id(stream) in self._open:
+            self._open.pop(id(stream)).submit()
+
+    def flush_all(self) -> None:
+        for key in list(self._open):
+            self._open.pop(key).submit()
+
+
+def compute_embeddings(
+    stream: Stream, model: ModelRunner, size: int, shape: tuple[int, ...], windows: Sequence[PendingWindow]
+) -> list[TimedEmbedding]:
+    """Run the model on windows whose items have one shape, in passes of at most `size` inputs."""
+    if stream.is_autoregressive:
+        pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
+        return model.generate(stream.generate_embeddings, pairs, size)
+    probe = stream.vf_model_slot.probe
+    if probe is not None and not probe.run(tuple(shape)).is_batch_independent:
+        size = 1
+    items = [[item.chunk.value(item.position) for item in window.items] for window in windows]
+    crops = [(window, crop) for window in items for crop in range(stream.crops)]
+    passes = []
+    for start in range(0, len(crops), size):
+        with _hint_numpy_inputs(f"collate of {stream.key}"):
+            inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
+        passes.append(model(inputs, size))
+        del inputs  # free these clips before the next ones are built
+    features, logits = concatenate_outputs(passes)
+    with _hint_numpy_inputs(f"postprocess of {stream.key}"):
+        values = np.asarray(stream.postprocess(features, shape))
+    if stream.crops > 1:
+        values = values.reshape(len(windows), stream.crops, *values.shape[1:])
+        logits = None if logits is None else logits.reshape(len(windows), stream.crops, -1).mean(axis=1)
+    scores: Sequence[ClassScores | None] = [None] * len(windows)
+    if logits is not None and stream.labels is not None:
+        uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
+        scores = [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in logits]
+    results = zip(windows, values, scores, strict=True)
+    return [window.to_embedding(stream, value, window_scores) for window, value, window_scores in results]
+
+
+def collate_crop(stream: Stream, items: Sequence[Any], crop: int) -> Any:
+    """Return the model input for one crop of a window."""
+    return stream.collate(items if stream.crops == 1 else [item[crop] for item in items])
+
+
+@contextmanager
+def _hint_numpy_inputs(function: str) -> Iterator[None]:
+    """Explain errors of a plug-in's functions that expect tensors."""
+    try:
+        yield
+    except (TypeError, AttributeError) as error:
+        raise TypeError(f"the {function} gets NumPy arrays: {error}") from error

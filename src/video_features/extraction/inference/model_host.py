@@ -1,0 +1,227 @@
+"""`ModelHost`: the weights, the loaded model and the batch size of a `Stream`."""
+
+from __future__ import annotations
+
+import copy
+import logging
+import math
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ...errors import WeightsError
+from ...media import Frame
+from ...media.timeline.windows import Window
+from ...outputs.provenance import IN_MEMORY_SOURCE
+from ...runtimes.base import ModelSpec, Placement, iter_leaves
+from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
+from ...runtimes.model_runner import ModelRunner
+from ...weights import LocalWeights, Weights
+from ...weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
+from ...weights.selection import LoadOptions
+from ..preprocessing.image_transform import ImageTransform
+from ..stream import Stream
+
+if TYPE_CHECKING:
+    import torch
+    from torch import nn
+
+log = logging.getLogger(__name__)
+
+DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
+# Small frames decode so fast that it takes more of them. Their results must be small too: they stay on the GPU.
+SMALL_FRAME_PIXELS = 640 * 360
+SMALL_FRAME_CHUNK_SIZE = 64
+# OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
+FIRST_RUN_FRAMES = 128
+FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
+USUAL_FRAME_VALUES = 3 * 256 * 256  # in a batch on a GPU, a larger frame counts as several
+MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
+
+
+class WeightsInMemory(Weights):
+    """The weights of a model that needs no checkpoint. `sha256` is the digest of its tensors."""
+
+    @property
+    def source(self) -> str:
+        return IN_MEMORY_SOURCE
+
+
+class ModelHost:
+    """Obtains the weights of a stream, and loads its model. Error messages suggest `fetch_command`."""
+
+    model: ModelRunner  # set by `load`
+    device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
+    load_options = LoadOptions()
+    chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
+    audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
+    _borrowed_placement: Placement | None = None
+
+    def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
+        self.stream = stream
+        self.fetch_command = fetch_command
+        self._item_values: int | None = None  # per crop, in the latest item that `choose_batch_size` was given
+        self._logged_batch_size: int | None = None
+
+    @cached_property
+    def local_weights(self) -> LocalWeights:
+        """The verified local weights, downloaded if missing. Raises WeightsError."""
+        stream = self.stream
+        if isinstance(stream.weights, WeightsInMemory):
+            return LocalWeights(Path(os.devnull), stream.weights.sha256, stream.weights)
+        return resolve_weights(
+            stream.weights, model=stream.model, setting=stream.weights_setting, command=self.fetch_command
+        )
+
+    @cached_property
+    def text_encoder(self) -> Any:
+        """The loaded text encoder, for a stream that has one."""
+        assert self.stream.load_text_encoder is not None
+        return self.stream.load_text_encoder(self.local_weights.path)
+
+    def lend(self, stream: Stream, placement: Placement) -> None:
+        """Let an identical stream of another extractor use this model, which is loaded with `placement`."""
+        borrowed = copy.copy(self)
+        borrowed.stream = stream
+        borrowed._borrowed_placement = placement
+        stream.vf_model_slot.runner = borrowed
+
+    def describe_model(self, cache_key: str) -> ModelSpec:
+        """Describe the model without building it. `cache_key` and the weights identify it among converted models."""
+        stream = self.stream
+        classes = "zero-shot" if stream.prompts else stream.labels
+        key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
+        if stream.vf_model_slot.signature is not None:
+            key += stream.vf_model_slot.signature.cache_key
+        has_windows = stream.window != Window()  # the default window is a single frame or excerpt
+        has_steps_per_window = stream.steps is not None
+        passes_are_long = has_windows or has_steps_per_window or stream.is_autoregressive
+        first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
+        if stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
+            first_run_inputs = 0  # convert at once
+        if self._needs_plain_pytorch:
+            first_run_inputs = 0  # it is never converted
+        usual_length = stream.get_usual_length()
+        return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
+
+    @property
+    def _needs_plain_pytorch(self) -> bool:
+        probe = self.stream.vf_model_slot.probe
+        return probe is not None and probe.needs_plain_pytorch
+
+    def load(self, placement: Placement, cache_key: str) -> None:
+        """Load the model. See `describe_model` for `cache_key`."""
+        if placement == self._borrowed_placement:
+            return
+        stream = self.stream
+        spec = self.describe_model(cache_key)
+        head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
+        if self._needs_plain_pytorch:
+            if placement.runtime not in ("auto", "torch"):
+                log.warning("%s runs in plain PyTorch, as it returns integers or is not deterministic", stream.model)
+            placement = replace(placement, runtime="torch")
+        self.model = ModelRunner(spec, placement, head)
+        device = getattr(self.model.runtime, "preprocessing_device", None)
+        if device is not None:
+            self._choose_preprocessing(device)
+
+    def _choose_preprocessing(self, device: torch.device) -> None:
+        """Preprocess on the device if that gives the same results, or else log why not."""
+        from ..preprocessing.device_transform import DeviceTransform, matches_cpu
+
+        name, transform = self.stream.model, self.stream.preprocess
+        if not isinstance(transform, ImageTransform):  # normal for many models, such as all that take audio
+            log.debug("%s preprocesses on the CPU, because its transform is not an ImageTransform", name)
+        elif not _collates_tensors(self.stream):
+            log.info("%s preprocesses on the CPU, because its collate function does not support tensors", name)
+        elif not matches_cpu(transform, device):
+            log.info("%s preprocesses on the CPU, because its transform gives different values on %s", name, device)
+        else:
+            self.device_transform = DeviceTransform(transform, device)
+            self.chunk_size = DEVICE_CHUNK_SIZE
+
+    def choose_chunk_size(self, item: object) -> int:
+        """Return how many items like this one to preprocess in one task."""
+        if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
+            return self.chunk_size
+        transform = self.stream.preprocess
+        assert isinstance(transform, ImageTransform)
+        num_values = transform.crops * 3 * math.prod(transform.crop or transform.size(*item.size))
+        is_small = math.prod(item.size) <= SMALL_FRAME_PIXELS and num_values <= USUAL_FRAME_VALUES
+        return SMALL_FRAME_CHUNK_SIZE if is_small else self.chunk_size
+
+    @property
+    def needs_item_size(self) -> bool:
+        """Whether the default batch size is only a guess until `choose_batch_size` gets a preprocessed item."""
+        return self.model.device.type != "cpu" and self._item_values is None
+
+    def choose_batch_size(self, stream: Stream, requested: int | None, item: Any = None) -> int:
+        """Return the number of inputs per forward pass. `ModelRunner` halves it if GPU memory runs out.
+
+        Args:
+            stream: This model's stream, as adapted to the video.
+            requested: The user's batch size, or None for the default.
+            item: A preprocessed item of the video, as an array or a tensor. Without it, the latest one's size applies.
+        """
+        if item is not None:
+            self._item_values = math.prod(item.shape) // stream.crops
+        if requested is None:
+            size = self._choose_default_batch_size(stream)
+            reason = f"the default for its inputs on {self.model.device}"
+        else:
+            size = min(requested, self.model.runtime.max_rows or requested)
+            reason = "as requested" if size == requested else "the largest that is faster in its runtime"
+        if item is None:
+            return size
+        max_size = stream.get_max_batch_size(stream.window.size * item.nbytes)
+        if max_size < size:
+            size, reason = max_size, "the largest that fits in memory_limit"
+        if size != self._logged_batch_size:
+            self._logged_batch_size = size
+            log.debug("%s uses batch size %d, %s", stream.model, size, reason)
+        return size
+
+    def _choose_default_batch_size(self, stream: Stream) -> int:
+        """Divide the device's frames per batch by the size of one input, in frames. A second of audio is a frame."""
+        frames_per_item = max(1.0, self.audio_seconds)
+        if self.model.device.type == "cpu":
+            is_batched = self.model.precision == "bf16" and not stream.is_frame_sized
+            frames_per_batch = BF16_FRAMES_PER_BATCH if is_batched else 1
+        else:
+            frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.model.device.type]
+            frames_per_item = max(frames_per_item, (self._item_values or 0) / USUAL_FRAME_VALUES)
+        size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
+        return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
+
+    def build_model(self) -> nn.Module:
+        """Build the model in PyTorch, and load its weights."""
+        weights = self.local_weights
+        with self.load_options.apply():
+            model = self.stream.build_model(weights.path)
+        if isinstance(self.stream.weights, WeightsInMemory):
+            return model
+        if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
+            raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
+        return model
+
+
+def get_model_host(stream: Stream) -> ModelHost:
+    """Return the `ModelHost` of a stream and its `changed` copies. It is created on first use."""
+    slot = stream.vf_model_slot
+    if slot.runner is None:
+        slot.runner = ModelHost(stream)
+    return slot.runner
+
+
+def _collates_tensors(stream: Stream) -> bool:
+    """Whether `collate` accepts tensors: a plug-in's may support only arrays."""
+    import torch
+
+    window = [torch.zeros(3, 2, 2)] * stream.window.size
+    try:
+        return all(isinstance(leaf, torch.Tensor) for leaf in iter_leaves(stream.collate(window)))
+    except (TypeError, ValueError, AttributeError, RuntimeError):
+        return False

@@ -1,0 +1,134 @@
+"""Decides which items make up each input of a model: a sliding window, or the clip of a time step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple, TypeVar
+
+from ...media.timeline.windows import Window
+from ..sampling.base import Sampler
+from ..stream import Stream
+
+T = TypeVar("T")
+
+
+class WindowPlanner:
+    """Counts the items of a video, and returns each window as a range of item indices.
+
+    Items in the gaps between windows (step > size) are dropped by `select_needed`, and get no index.
+
+    `next_window` is the window of the next model in a chain, which consumes these windows' outputs. Windows are then
+    held back until they complete one of its windows, and those in its gaps are never computed.
+    """
+
+    def __init__(self, window: Window, next_window: Window | None = None) -> None:
+        self._requested = window
+        self._window = replace(window, step=min(window.step, window.size))
+        self._next_window = next_window
+        self._num_windows = 0
+        self._held_back: list[range] = []
+        self.num_offered = 0  # includes the items in gaps
+        self.num_items = 0
+
+    def select_needed(self, items: Sequence[T]) -> list[T]:
+        """Return those of the next items that lie in a window."""
+        first = self.num_offered
+        self.num_offered += len(items)
+        return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
+
+    def add(self, count: int) -> list[range]:
+        """Count more items, and return the windows to compute now."""
+        self.num_items += count
+        complete: list[range] = []
+        for start in range(self._next_start, self.num_items - self._window.size + 1, self._window.step):
+            if self._next_window is None or self._next_window.holds(self._num_windows):
+                self._held_back.append(range(start, start + self._window.size))
+            if self._next_window is None or self._next_window.completes(self._num_windows):
+                complete += self._held_back
+                self._held_back = []
+            self._num_windows += 1
+        return complete
+
+    def end(self) -> list[range]:
+        """Return the remaining windows. One that needs padding is shorter than the others."""
+        if self._next_window is not None:
+            return self._held_back if self._next_window.tail == "pad" else []
+        is_padded = self._window.rows(self.num_items) > self._num_windows
+        return [range(self._next_start, self.num_items)] if is_padded else []
+
+    @property
+    def oldest_needed(self) -> int:
+        """The index of the first item that a window may still need."""
+        return self._held_back[0].start if self._held_back else self._next_start
+
+    @property
+    def _next_start(self) -> int:
+        """The index of the first item of the next window."""
+        return self._num_windows * self._window.step
+
+
+class _Clip(NamedTuple):
+    items: Sequence[int]
+    oldest_needed: int  # neither this clip nor a later one has an earlier item
+
+
+class ClipPlanner:
+    """Like `WindowPlanner`, for the clips that a sampler has chosen for its time steps.
+
+    An earlier model of a chain slides its window over each clip, and computes each distinct window once:
+
+        clips of frames    0 2 4        2 4 6        3 5 7
+        flow's windows     0,2  2,4     4,6          3,5  5,7
+        clips of flow      0 1          1 2          3 4
+
+    Args:
+        stream: The model to plan for, which is one of the chain of `output`.
+    """
+
+    def __init__(self, sampler: Sampler, stream: Stream, output: Stream) -> None:
+        size = output.frames_per_embedding
+        clips = (_Clip(items[:size], items[0]) for items in sampler.iter_step_items())
+        for earlier in stream.chain()[:-1]:
+            clips = (outputs for _, outputs in _slide(earlier.window, clips))
+        if stream is not output:
+            clips = (window for windows, _ in _slide(stream.window, clips) for window in windows)
+        self._upcoming = clips
+        self._next = next(clips, None)
+        self.num_items = 0
+
+    def select_needed(self, items: Sequence[T]) -> list[T]:
+        return list(items)
+
+    def add(self, count: int) -> list[Sequence[int]]:
+        self.num_items += count
+        complete = []
+        while self._next is not None and max(self._next.items) < self.num_items:
+            complete.append(self._next.items)
+            self._next = next(self._upcoming, None)
+        return complete
+
+    def end(self) -> list[Sequence[int]]:
+        return []
+
+    @property
+    def oldest_needed(self) -> int:
+        return self.num_items if self._next is None else min(self.num_items, self._next.oldest_needed)
+
+
+def _slide(window: Window, clips: Iterator[_Clip]) -> Iterator[tuple[list[_Clip], _Clip]]:
+    """For each clip, yield its windows that no earlier clip had, and the clip of all its windows' outputs."""
+    outputs: dict[tuple[int, ...], int] = {}  # {the items of a window: the index of its output}
+    count = 0
+    for items, oldest_needed in clips:
+        outputs = {key: index for key, index in outputs.items() if min(key) >= oldest_needed}
+        new = []
+        indices = []
+        for start in range(0, len(items) - window.size + 1, window.step):
+            key = tuple(items[start : start + window.size])
+            if key not in outputs:
+                outputs[key] = count
+                count += 1
+                new.append(_Clip(key, oldest_needed))
+            indices.append(outputs[key])
+        yield new, _Clip(indices, min(outputs.values()))

@@ -1,0 +1,1 @@
+"""A pipeline computes one feature of one video, from the open source to its `Features`."""

@@ -1,0 +1,559 @@
+"""The extraction pipeline. A source is decoded once, and each feature has its own `FeaturePipeline`:
+
+    frames or audio → sample → preprocess → window → batch → model → timestamped embeddings
+
+The decoding thread waits for the models only when too much work is in flight.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import math
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from ...errors import MediaError, failure_reason
+from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ...messages import AnyHint, Hint, Setting
+from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
+from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
+from ...results import Features, LazyArrays, Prediction
+from ...runtimes.timing import add_timing
+from ...settings import FeatureSettings
+from ...settings.feature_settings import get_segmentation_settings
+from ..sampling.audiovisual_sampler import share_resamplers
+from ..sampling.base import Sampler
+from ..sampling.keyframe_sampler import build_keyframe_filter
+from ..sampling.visual_sampler import build_frame_filter
+from ..segments.segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
+from ..segments.segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
+from ..segments.temporal_pooling import SegmentPooler
+from ..stream import (
+    Stream,
+    check_min_length,
+    count_dropped_frames,
+    count_embeddings,
+    flatten_streams,
+    list_outputs,
+    split_outputs,
+    suggest_total,
+)
+from ..time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
+
+REPORT_EVERY_SECONDS = 0.1
+RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
+HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header declares
+MAX_REPORTED_EMBEDDINGS = 5
+
+
+class FeaturePipeline:
+    """Extracts one feature from one source: `push` every sample, then call `end` and `finish`.
+
+    An error fails only this pipeline. It is stored in `error` and returned by `finish`.
+
+    Attributes:
+        is_done: No more samples are needed: the pipeline failed, or its time range has ended.
+        on_frame: Called with each decoded frame, before this pipeline processes it.
+    """
+
+    def __init__(
+        self,
+        streams: Sequence[Stream],
+        sampler: Sampler,
+        source: MediaSource,
+        inference: Inference,
+        *,
+        settings: FeatureSettings,
+        provenance: Provenance,
+        name: str = "",
+        staging: Staging,
+        segmentation: Segmentation | None = None,
+    ) -> None:
+        self.sampler = sampler
+        self.segmentation = segmentation
+        self.error: Exception | None = None
+        self.is_done = False
+        self.on_frame: Callable[[Frame], object] | None = None
+        self._streams = streams
+        self._get_runner = inference.get_runner
+        self._item_shapes = inference.item_shapes
+        self._window_counter = inference.window_counter
+        self._has_model = any(stream.chain() for stream in streams)
+        self._source = source
+        self._provenance = provenance
+        self._name = name or provenance.feature  # for messages
+        self._staging = staging
+        self._streams_by_key = {stream.key: stream for stream in streams}
+        outputs = list_outputs(streams)
+        self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
+        self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
+        self._num_taken = 0  # time steps before those in `_spans`
+        self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
+        on_frame = staging.show if getattr(settings, "preview", False) else None
+        self._processor = (
+            SegmentProcessor(streams, sampler, inference, on_frame)
+            if segmentation is None
+            else MultiSegmentProcessor(streams, segmentation, inference)
+        )
+        self._poolers: dict[str, SegmentPooler] = {}  # for per=video; segments have their own
+        self._declared_end = Fraction(0)  # of the pooled range
+        _, reduction = get_segmentation_settings(settings)
+        if reduction and segmentation is None:
+            self._declared_end = self._limit_to_range(sampler.end_seconds)
+            middle = (sampler.segment.start + self._declared_end) / 2
+            for stream in streams:
+                self._poolers[stream.key] = SegmentPooler(
+                    stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
+                )
+        self._first_frame_size: tuple[int, int] | None = None
+        self._is_transposed = False
+        self._last_end: Fraction | None = None  # of the latest sample, in seconds
+        # Set by `end`, because the source may be closed before the embeddings are complete.
+        self._fps = Fraction(0)
+        self._source_metadata: SourceMetadata | None = None
+        # Fail before decoding if the range clearly starts after the end. `end` checks again with the decoded end,
+        # as the header may be missing or slightly wrong.
+        if sampler.track.is_length_stated:
+            self._check_start(sampler.track.end_seconds, tolerance_seconds=HEADER_TOLERANCE_SECONDS)
+
+    def push(self, sample: Frame | AudioChunk | MediaError) -> None:
+        """Add the next sample of a track, or the error that ended the track."""
+        try:
+            if isinstance(sample, MediaError):
+                raise sample
+            self._last_end = sample.end_seconds
+            if self._first_frame_size is None and isinstance(sample, Frame):
+                self._first_frame_size = sample.size
+                self._is_transposed = sample.is_transposed
+            if self.on_frame is not None and isinstance(sample, Frame):
+                self.on_frame(sample)
+            self._append(self._processor.push(sample))
+            self.is_done = self._processor.is_done
+        except Exception as error:
+            self._fail(error)
+
+    def end(self) -> None:
+        """Signal the end of the input. Call this while the source is still open."""
+        for warning in self.sampler.warnings():
+            self._source.warnings.add(warning)
+        self._check_start(self._last_end)
+        if self.error is not None:
+            return
+        try:
+            self._append(self._processor.end())
+            self._check_length()
+        except Exception as error:
+            self._fail(error)
+        else:
+            self._fps = self.sampler.fps  # may read the source
+            self._source_metadata = self._describe_source()
+
+    @property
+    def num_steps(self) -> int:
+        """How many time steps all streams have finished."""
+        return min(map(len, self._spans.values()))
+
+    @property
+    def computed_share(self) -> float:
+        """The share of the samples so far that no longer wait for a model."""
+        if self.error is not None or not self._has_model:
+            return 1.0
+        return self._window_counter.computed_share
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether `finish` would return without waiting for a model."""
+        return self.error is not None or self._processor.is_ready
+
+    def finish(self) -> Features | Exception:
+        """Wait for the embeddings in flight, and return the features or the error."""
+        if self.error is not None:
+            return self.error
+        try:
+            self._append(self._processor.drain())
+            self._store_pooled()
+            for check in self._checks.values():
+                check.finish()
+            self._source.warnings.finish()
+            return self._build_features()
+        except Exception as error:
+            return self._fail(error)
+
+    def take_finished(self, *, keep: int = 0) -> Iterator[Features]:
+        """Yield and forget the time steps that all streams have, if any. Raises the pipeline's error.
+
+        The last `keep` of them stay. The staging must be in memory.
+        """
+        count = min(map(len, self._spans.values())) - keep
+        if count > 0 and all(check.has_passed for check in self._checks.values()):
+            if self._source_metadata is None:
+                self._fps = self.sampler.fps
+                self._source_metadata = self._describe_source()
+            features = self._build_features(count)
+            self._num_taken += count
+            for spans in self._spans.values():
+                del spans[:count]
+            yield features
+        if self.error is not None:
+            raise self.error
+        for check in self._checks.values():
+            check.finish()
+
+    def catch_up(self) -> Iterator[Features]:
+        """Like `take_finished`, but also compute all time steps whose samples have been pushed."""
+        return self._take_each(self._processor.catch_up())
+
+    def iter_remaining(self) -> Iterator[Features]:
+        """Replaces `finish` for a caller of `take_finished`."""
+        yield from self.take_finished(keep=1)
+        yield from self._take_each(self._processor.drain(), keep=1)
+        self._store_pooled()
+        self._source.warnings.finish()
+        yield from self.take_finished()
+
+    def _take_each(self, embeddings: KeyedEmbeddings, keep: int = 0) -> Iterator[Features]:
+        for embedding in embeddings:
+            self._append(iter([embedding]))
+            yield from self.take_finished(keep=keep)
+
+    @property
+    def dropped_share(self) -> float:
+        """After `end`, the share of the selected frames that follow the last full clip of the video or a segment."""
+        counts = [self.sampler.num_selected]
+        if isinstance(self._processor, MultiSegmentProcessor):
+            counts = self._processor.sample_counts
+        dropped = sum(count_dropped_frames(self._streams, self.sampler, count) for count in counts)
+        return dropped / max(1, sum(counts))
+
+    def get_joiner(self, key: str) -> StepJoiner | None:
+        """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
+        return self._processor.joiners.get(key) if isinstance(self._processor, SegmentProcessor) else None
+
+    def cancel(self) -> None:
+        """Cancel the work that has not started."""
+        self._processor.cancel()
+
+    def _fail(self, error: Exception) -> Exception:
+        self._staging.close()  # frees disk space that other videos may need
+        self.cancel()
+        self.is_done = True
+        if isinstance(error, MediaError):
+            located = MediaError(failure_reason(error, self._source.location))
+            located.__cause__ = error
+            error = located
+        self.error = error
+        return error
+
+    def _check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
+        try:
+            self.sampler.check_start(end, tolerance_seconds=tolerance_seconds)
+        except MediaError as error:
+            self.error = self.error or self._fail(error)
+
+    def _check_length(self) -> None:
+        """Raise MediaError if the input is too short for any embedding, and warn about segments that yield none."""
+        streams = self._streams
+        sampler = self.sampler
+        if isinstance(self._processor, SegmentProcessor):
+            check_min_length(self._name, streams, sampler, sampler.num_selected)
+            return
+        assert self.segmentation is not None
+        counts = self._processor.sample_counts
+        total = len(self.segmentation.segments)
+        if total:  # a video without speech has no sentences
+            check_min_length(self._name, streams, sampler, max(counts, default=0), " in the longest segment")
+        warn = self._source.warnings.add
+        for warning in self._processor.warnings:
+            warn(warning)
+        too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
+        if too_short:
+            drops_tail = self._provenance.settings.get("tail") == "drop"
+            hints = [sampler.padding_hint] if drops_tail else []
+            hints += suggest_total(self._name, streams, sampler)
+            warn(f"too short for {self._name}: {too_short} of {total} segments", hints=hints)
+        too_late = total - len(counts)
+        if too_late:
+            warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")
+
+    def _append(self, embeddings: KeyedEmbeddings) -> None:
+        for key, embedding in embeddings:
+            if self._poolers:
+                self._poolers[key].add(embedding, self.sampler.segment)
+            else:
+                self._store(key, embedding)
+
+    def _fit_shapes(self, key: str, embedding: TimedEmbedding) -> None:
+        """Give a probed stream its shapes for this video, whose aspect ratio they may follow."""
+        stream = self._streams_by_key[key]
+        probe = stream.vf_model_slot.probe
+        if probe is None:
+            return
+        if not self._spans[key] and not self._num_taken:
+            stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
+        if embedding.value.shape != stream.output_shape:
+            raise MediaError(
+                f"the output of {stream.model} has the shape {embedding.value.shape} at "
+                f"{float(embedding.span.seconds):.2f} s, and {stream.output_shape} for other inputs",
+                hints=["give the inputs a fixed size in its transform, or pool the output"],
+            )
+
+    def _store(self, key: str, embedding: TimedEmbedding) -> None:
+        self._fit_shapes(key, embedding)
+        stream = self._streams_by_key[key]
+        arrays = split_outputs(stream, embedding.value)
+        checked = embedding
+        if stream.vf_integer_dtypes:  # these need not fit the dtype of the floats
+            floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
+            checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
+        if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
+            for name, value in arrays.items():
+                self._buffers[name].append(value)
+        self._spans[key].append(replace(embedding.span, scores=None))  # they may be far larger than the embedding
+
+    def _store_pooled(self) -> None:
+        end = self._limit_to_range(self._last_end)
+        if self.sampler.step_grid is not None:
+            end = self._declared_end
+        elif self.is_done:  # the frames after the last sampled one were not decoded
+            end = max(end, self._declared_end)
+        for key, pooler in self._poolers.items():
+            pooled = pooler.result(self.sampler.segment.start, end)
+            if pooled is not None:
+                self._store(key, pooled)
+
+    def _limit_to_range(self, end: Fraction | None) -> Fraction:
+        """Return the earlier of `end` and the end of the time range, or its start if neither is known."""
+        segment = self.sampler.segment
+        return min((seconds for seconds in (end, segment.end) if seconds), default=segment.start)
+
+    def _describe_source(self) -> SourceMetadata:
+        tracks = self.sampler.tracks or [self.sampler.track]  # silence is not decoded
+        metadata = SourceMetadata.from_tracks(self._source, tracks, self._first_frame_size)
+        metadata = replace(metadata, transposed=self._is_transposed or None)
+        if self.segmentation is not None:
+            segments = [
+                [float(segment.start), float(segment.end or self._last_end or segment.start)]
+                for segment in self.segmentation.segments
+            ]
+            return replace(metadata, segments=segments, range_rule=RANGE_RULE_VERSION)
+        return metadata if self._source.segment is None else replace(metadata, range_rule=RANGE_RULE_VERSION)
+
+    def _build_features(self, count: int | None = None) -> Features:
+        """Return the first `count` time steps, by default all."""
+        assert self._source_metadata is not None
+        streams = self._streams
+        values = LazyArrays(
+            {
+                output.key: self._finish_values(output, count or len(self._spans[stream.key]))
+                for stream in streams
+                for output in list_outputs([stream])
+            }
+        )
+        spans = self._spans[streams[0].key][:count]  # all streams have the same timestamps
+        steps = streams[0].steps
+        fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
+        pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
+        if self.sampler.step_grid is not None:
+            fps = self.sampler.step_grid.steps_per_second
+            pads = False
+        shapes = {key: list(array.shape) for key, array in values.items()}
+        runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
+        predictions = {
+            list_outputs([stream])[0].key: self._list_predictions(stream)[:count]
+            for stream in streams
+            if stream.labels is not None
+        }
+        scales = {
+            key: buffer.take_scales(len(spans))
+            for key, buffer in self._buffers.items()
+            if isinstance(buffer, QuantizingBuffer)
+        }
+        has_texts = streams[0].has_texts or (self.segmentation is not None and self.segmentation.texts is not None)
+        languages = Counter(span.language for span in spans if span.language).most_common()
+        source = replace(self._source_metadata, languages=[language for language, _ in languages] or None)
+        return Features(
+            values=values,
+            start_seconds=np.array([float(span.seconds) for span in spans]),
+            end_seconds=np.array([float(span.end_seconds) for span in spans]),
+            fps=float(fps),
+            padded_frames=np.array([span.padding for span in spans], np.int64) if pads else None,
+            predictions=predictions or None,
+            record=OutputMetadata(self._provenance, source, shapes, runtimes).as_json(),
+            scales=scales or None,
+            texts=[span.text for span in spans] if has_texts else None,
+            warnings=tuple(map(str, self._source.warnings.texts())),
+        )
+
+    def _list_predictions(self, stream: Stream) -> list[Prediction]:
+        spans = self._spans[stream.key]
+        return [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in spans]
+
+    def _finish_values(self, stream: Stream, count: int) -> Array | Path:
+        """Return a stream's embeddings, or the file that holds them if they are too large for memory."""
+        buffer = self._buffers[stream.key]
+        if count:
+            return buffer.finish(count)
+        dtype = np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype
+        return stream.make_empty_values().astype(dtype)
+
+
+class FiniteCheck:
+    """Fails a video whose embeddings or predictions are not finite in the stored dtype, as 70,000 is in float16."""
+
+    def __init__(self, stream: Stream, settings: Mapping[str, Any]) -> None:
+        self._stream = stream
+        self._settings = settings  # for the hint in the error
+        self._bad: list[tuple[int, float]] = []  # (index, start in seconds)
+        self._is_overflow = True  # all bad values so far were finite before the cast
+
+    def is_finite(self, index: int, embedding: TimedEmbedding) -> bool:
+        """Check one embedding and its predictions. Raises MediaError at the `MAX_REPORTED_EMBEDDINGS`th bad one."""
+        value = embedding.value
+        peak = max(float(value.max()), -float(value.min())) if value.size else 0.0  # propagates NaN without a copy
+        scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
+        are_scores_finite = all(map(math.isfinite, scores))
+        with np.errstate(over="ignore"):
+            stored = np.array(peak, self._stream.dtype)
+        if math.isfinite(stored) and are_scores_finite:
+            return True
+        self._bad.append((index, float(embedding.span.seconds)))
+        self._is_overflow &= math.isfinite(peak) and are_scores_finite
+        if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
+            raise self._error(" and perhaps more") from FloatingPointError()
+        return False
+
+    @property
+    def has_passed(self) -> bool:
+        return not self._bad
+
+    def finish(self) -> None:
+        """Raise MediaError if any embedding was not finite."""
+        if self._bad:
+            raise self._error() from FloatingPointError()  # the device may be at fault
+
+    def _error(self, more: str = "") -> MediaError:
+        steps = ", ".join(str(index) for index, _ in self._bad)
+        seconds = ", ".join(f"{start:.2f}" for _, start in self._bad)
+        noun = "time steps" if len(self._bad) > 1 else "time step"
+        return MediaError(
+            f"NaN or infinity in the output of {self._stream.key}, {noun} {steps}{more} "
+            f"(counted from 0), at {seconds} s",
+            hints=[self._hint()],
+        )
+
+    def _hint(self) -> AnyHint:
+        dtype = np.dtype(self._stream.dtype)
+        if self._is_overflow:
+            name = "flow_dtype" if "flow_dtype" in self._settings else "dtype"
+            return Hint("the values are too large for {}: use {}", str(dtype), Setting(name, "float32"))
+        precision = self._settings.get("precision", "fp32")
+        if precision != "fp32":  # bf16 has the range of fp32, so it cannot overflow
+            cause = "be too large for" if precision == "fp16" else "come from the rounding of"
+            return Hint("they may {} {}: use {precision}", cause, precision, precision="fp32")
+        return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
+
+
+def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
+    """Return the buffer for a stream's embeddings: on disk if they may be large, or else in memory."""
+    quantize = quantize and stream.key not in stream.vf_integer_dtypes
+    dtype = np.int8 if quantize else stream.dtype
+    buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
+    return QuantizingBuffer(buffer) if quantize else buffer
+
+
+def feed_pipelines(
+    source: MediaSource, pipelines: Sequence[FeaturePipeline], on_progress: Callable[[float], object] = lambda _: None
+) -> None:
+    """Decode a source once and push its samples to every pipeline, for as long as any of them needs more.
+
+    `on_progress` gets the position in seconds, several times a second and at the end. If the source cannot be read,
+    all pipelines are canceled and MediaError is raised.
+    """
+    for _ in iter_feeding(source, pipelines, on_progress):
+        pass
+
+
+def iter_feeding(
+    source: MediaSource,
+    pipelines: Sequence[FeaturePipeline],
+    on_progress: Callable[[float], object] = lambda _: None,
+    read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
+) -> Generator[None, None, None]:
+    """Like `feed_pipelines`, but pause after each sample. The source's samples pass through `read`."""
+    active = [pipeline for pipeline in pipelines if not pipeline.is_done]
+    consumers: dict[Track, list[FeaturePipeline]] = {}
+    for pipeline in active:
+        for track in pipeline.sampler.tracks:
+            consumers.setdefault(track, []).append(pipeline)
+    samplers = [pipeline.sampler for pipeline in active]
+    share_resamplers(samplers)
+    interleave = any(sampler.needs_interleaving for sampler in samplers)
+    needed_tracks = set(consumers)  # the source stops decoding a track that is removed from this set
+    position = 0.0
+    decoding_seconds = 0.0
+    now = last_report = last_release = time.monotonic()
+    try:
+        frame_filter = _choose_frame_filter(active)
+        for track, sample in read(source.samples(needed_tracks, frame_filter, in_step=interleave)):
+            decoding_seconds += time.monotonic() - now
+            for pipeline in tuple(consumers[track]):
+                if not pipeline.is_done:  # another track may have ended it
+                    pipeline.push(sample)
+                if pipeline.is_done or track in pipeline.sampler.finished_tracks:
+                    consumers[track].remove(pipeline)
+            if not consumers[track]:
+                needed_tracks.discard(track)
+            if not isinstance(sample, MediaError):
+                position = float(sample.end_seconds)
+            del sample  # a large frame must not stay in memory while the next one is decoded
+            yield
+            now = time.monotonic()
+            if now - last_report > REPORT_EVERY_SECONDS:
+                on_progress(position)
+                last_report = now
+            if now - last_release > RELEASE_EVERY_SECONDS:
+                _release_free_memory()
+                last_release = now
+        add_timing("decoding", decoding_seconds + time.monotonic() - now)
+        on_progress(position)
+        for pipeline in pipelines:
+            pipeline.end()
+    except BaseException:
+        for pipeline in pipelines:
+            pipeline.cancel()
+        raise
+
+
+def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:
+    """Return a filter of the frames that the pipelines need, or None if every frame has to be decoded."""
+    keyframe_filter = build_keyframe_filter(_iter_segment_samplers(pipelines))
+    if keyframe_filter is not None:
+        return keyframe_filter
+    if any(pipeline.segmentation for pipeline in pipelines):  # each segment has its own sampling grid
+        return build_segmented_frame_filter(_iter_segment_samplers(pipelines))
+    return build_frame_filter([pipeline.sampler for pipeline in pipelines])
+
+
+def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sampler]:
+    for pipeline in pipelines:
+        segmentation = pipeline.segmentation
+        if segmentation is None:
+            yield pipeline.sampler
+        else:
+            yield from map(segmentation.create_sampler, segmentation.segments)
+
+
+def _release_free_memory() -> None:
+    """Return unused heap to the system on glibc: decoding fragments the heap, which then grows over a long video."""
+    if sys.platform == "linux":
+        libc = ctypes.CDLL(None)
+        if hasattr(libc, "malloc_trim"):
+            libc.malloc_trim(0)

@@ -1,0 +1,63 @@
+"""Yields the time steps of a pipeline while its source is still being read.
+
+A live source is read in a thread. While frames are waiting, they are batched as in a file. Once none is, the incomplete
+batch runs, so that no result waits for the producer:
+
+    frames arrive    0 1 2 3 4 5 . . . . 6 . . . . 7
+    batches of 4     [0 1 2 3] [4 5]     [6]       [7]
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing
+from typing import Any
+
+from ..._utils.read_ahead import ReadAhead
+from ...media import MediaSource
+from ...messages import Setting
+from ...results import Features
+from ...results.vectors import SEGMENTING_FEATURES
+from ...settings import FeatureSettings
+from ...settings.shared import get_shared, is_set
+from .feature_pipeline import FeaturePipeline, iter_feeding
+
+READ_AHEAD_SAMPLES = 8
+PATIENCE_SECONDS = 0.002  # a producer that takes longer for its next frame is not waited for
+
+
+def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: bool) -> Setting | None:
+    """Return a setting with which no time step is known before the whole source has been read."""
+    names = [name for name in ("extraction_total", "steps", "keyframes") if is_set(settings, name)]
+    segments = get_shared(settings, "segments")
+    if segments in SEGMENTING_FEATURES:
+        names.append("segments")
+    if is_set(settings, "per") and (segments is None or needs_middle):  # the source may end within a segment
+        names.append("per")
+    if getattr(settings, "channels", None) == "loudest":
+        names.append("channels")
+    return Setting(names[0], getattr(settings, names[0])) if names else None
+
+
+def iter_pieces(
+    source: MediaSource, create_pipeline: Callable[[], FeaturePipeline], *, is_live: bool
+) -> Generator[Features, None, None]:
+    """Yield consecutive, non-empty parts of a source's features. The source is closed at the end."""
+    reader = ReadAhead[Any](READ_AHEAD_SAMPLES)
+
+    def read_while_needed(samples: Iterator[Any]) -> Iterator[Any]:
+        for sample in reader.read(samples):
+            yield sample
+            if pipeline.is_done:
+                return
+
+    with ExitStack() as stack:
+        stack.callback(reader.stop, release=lambda: source.__exit__(None, None, None))
+        pipeline = create_pipeline()
+        stack.callback(pipeline.cancel)
+        feeding = iter_feeding(source, [pipeline], read=read_while_needed if is_live else iter)
+        for _ in stack.enter_context(closing(feeding)):
+            yield from pipeline.take_finished(keep=0 if is_live else 1)  # the last piece gets the final warnings
+            if is_live and not reader.has_next(PATIENCE_SECONDS):
+                yield from pipeline.catch_up()
+        yield from pipeline.iter_remaining()

@@ -1,0 +1,1 @@
+"""Class predictions, from a model's own head or from text prompts."""

@@ -1,0 +1,1 @@
+"""Runs a model on test inputs, to find the form of its outputs and to check its results."""

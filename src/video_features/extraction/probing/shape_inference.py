@@ -1,0 +1,97 @@
+"""Finds the keys, shapes and dtypes of a model's own outputs, and probes a user's model even if it declares them."""
+
+from __future__ import annotations
+
+import logging
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ...errors import SettingsError
+from ...messages import Message
+from ...settings.feature_settings import get_segmentation_settings
+from ...settings.sampling_choices import SamplingChoices
+from ..extractor import Extractor, has_local_weights
+from ..layers.selected_streams import RESERVED_KEYS
+from ..stream import UNKNOWN_SHAPE, Stream
+from .probe import BatchFactory, ModelProbe, Shape
+
+if TYPE_CHECKING:
+    from torch import nn
+
+log = logging.getLogger(__name__)
+
+
+def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool = False) -> Extractor:
+    """Replace each UNKNOWN_SHAPE. Raises SettingsError if the model fails. A dry run downloads only for a shape."""
+    streams = []
+    for stream in extractor.streams:
+        slot = stream.vf_model_slot
+        if stream.embedding_shape == UNKNOWN_SHAPE:
+            if not _has_one_pass_per_embedding(stream):
+                raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
+            streams.append(_OutputProbe(extractor, stream, device).attach())
+        elif slot.is_custom and slot.probe is None and (not is_dry_run or has_local_weights(extractor)):
+            streams.append(_probe_declared(extractor, stream, device))
+        else:
+            streams.append(stream)
+    return extractor.changed(streams=streams)
+
+
+def _has_one_pass_per_embedding(stream: Stream) -> bool:
+    return bool(stream.chain()) and not (stream.encodes or stream.steps or stream.join or stream.is_autoregressive)
+
+
+def _probe_declared(extractor: Extractor, stream: Stream, device: str | None) -> Stream:
+    if stream.is_frame_sized or not _has_one_pass_per_embedding(stream):
+        return stream
+    try:
+        return _OutputProbe(extractor, stream, device).attach()
+    except SettingsError as error:  # it may need real faces, or a GPU that only the workers have
+        log.warning(Message("{} runs without the checks on generated inputs: {}", stream.model, error))
+        return stream
+
+
+class _OutputProbe(ModelProbe):
+    """Its `details` are the `PackedOutputs.layout`."""
+
+    def attach(self) -> Stream:
+        stream = super().attach()
+        layout = self.test_result.details
+        for name in layout["parts"]:
+            if name in RESERVED_KEYS or not re.fullmatch(r"\w[\w.-]*", name):
+                cause = f"{stream.model} returns the key {name!r}, which is reserved or cannot be part of a file name"
+                raise SettingsError(cause, hints=["rename it"])
+        if not layout["parts"] and not layout["integers"]:
+            return stream
+        dtypes = {self._to_key(name): dtype for name, dtype in layout["integers"].items()}
+        if dtypes and self._takes_means():
+            self.warn_once(f"the integers of {stream.model} are averaged over each time step, and saved as floats")
+            dtypes = {}
+        self._runner.stream = stream.changed(build_model=self._build_packed, vf_integer_dtypes=dtypes)
+        return self._runner.stream
+
+    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
+        from .packed_outputs import PackedOutputs
+
+        packed = PackedOutputs(model, self.stream.model)
+        return packed, packed.layout
+
+    def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
+        parts = {self._to_key(name): tuple(shape) for name, shape in self.run(item_shape).details["parts"].items()}
+        return super().fit_to_items(stream, item_shape).changed(vf_parts=parts or stream.vf_parts)
+
+    def _build_packed(self, checkpoint: Path) -> nn.Module:
+        from .packed_outputs import PackedOutputs
+
+        return PackedOutputs(self.stream.build_model(checkpoint), self.stream.model)
+
+    def _to_key(self, name: str) -> str:
+        if not name:
+            return self.stream.key
+        return f"{self.stream.key}_{name}" if len(self._extractor.streams) > 1 else name
+
+    def _takes_means(self) -> bool:
+        settings = self._extractor.settings
+        _, reduction = get_segmentation_settings(settings)
+        return SamplingChoices.from_settings(settings).has_steps or reduction == "mean"

@@ -1,0 +1,149 @@
+"""Chooses the sampler of a feature, from what its model takes and from the settings."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from ...errors import MediaError, NotApplicableError
+from ...media import MediaSource, ReadOptions
+from ...media.timeline.segments import Segment
+from ...media.timeline.timestamps import FrameTimes
+from ...media.timeline.windows import AudioWindow
+from ...messages import Hint
+from ...settings import FeatureSettings, VisualSettings
+from ...settings.feature_settings import get_segmentation_settings
+from ...settings.sampling_choices import SamplingChoices
+from ...settings.shared import get_shared
+from ..input_choices import takes_clips
+from ..stream import Stream
+from .adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
+from .audio_sampler import AudioSampler
+from .audiovisual_sampler import AudioVisualSampler
+from .base import Sampler
+from .frame_sampler import FrameSampler
+from .index_samplers import StrideSampler, TotalSampler
+from .keyframe_sampler import KeyframeSampler
+from .live_steps import LiveStepSampler
+from .step_frames import ClipLayout
+from .step_samplers import (
+    AudioStepSampler,
+    AudioVisualStepSampler,
+    ClipStepSampler,
+    FrameStepSampler,
+    SilentTrack,
+    StreamingAudioStepSampler,
+)
+from .timeline import StepGrid, get_audio_extent, get_timeline
+from .visual_sampler import FrameSource, VisualSampler, get_requested_fps
+
+MAX_STREAMED_SECONDS = 120  # of a step or window, since the audio of a few of them is held in memory
+
+
+@dataclass(frozen=True, kw_only=True)
+class SamplerFactory:
+    """Creates the samplers of one feature for one source. See `Extractor` for the fields that describe the model."""
+
+    settings: FeatureSettings
+    streams: Sequence[Stream]
+    audio: AudioWindow | None
+    audio_rate: int | None
+    splitting: AudioSplitting | None
+    source: MediaSource
+    options: ReadOptions
+    read_frame_times: Callable[[], FrameTimes]
+
+    def create(self, segment: Segment | None, *, has_own_grid: bool) -> Sampler:
+        """Return the sampler of a time range. Raises MediaError if the source lacks a track that it needs."""
+        settings = self.settings
+        if self.audio is not None:
+            return self._create_audio_sampler(self.audio, segment)
+        assert isinstance(settings, VisualSettings)
+        frames = FrameSource(self.source.frame_track(self.options), segment, self.read_frame_times, has_own_grid)
+        if self._choices.has_steps:
+            return self._create_step_sampler(settings, frames)
+        return self._create_frame_sampler(settings, frames)
+
+    @property
+    def _choices(self) -> SamplingChoices:
+        return SamplingChoices.from_settings(self.settings)
+
+    @property
+    def _frames_per_embedding(self) -> int:
+        return max(stream.frames_per_embedding for stream in self.streams)
+
+    def _create_frame_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
+        choices = self._choices
+        limit = self._frames_per_embedding if get_shared(settings, "first_clip") else sys.maxsize
+        if self.audio_rate is not None:
+            audio = self.source.sound_track(self.options)
+            return AudioVisualSampler(settings, frames, audio, sample_rate=self.audio_rate, limit=limit)
+        if get_shared(settings, "keyframes"):
+            return KeyframeSampler(settings, frames)
+        if choices.frame_step is not None:
+            return StrideSampler(settings, frames, limit=limit)
+        if choices.total is not None and choices.sampling != "middle":
+            return TotalSampler(settings, frames, limit=limit)
+        embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
+        return FrameSampler(settings, frames, limit=limit, keeps_short_video=embeds_each_frame)
+
+    def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
+        if self.audio_rate is not None:
+            audio = self.source.sound_track(self.options)
+            return AudioVisualStepSampler(settings, frames, self._get_clip(frames), audio, sample_rate=self.audio_rate)
+        has_clips = takes_clips(settings, self.streams)
+        layout = self._get_clip(frames) if has_clips else self._create_frame_sampler(settings, frames)
+        if getattr(self.source, "is_live", False) and frames.segment is None:
+            return LiveStepSampler(settings, frames, layout)
+        if isinstance(layout, ClipLayout):
+            return ClipStepSampler(settings, frames, layout)
+        return FrameStepSampler(settings, frames, layout)
+
+    def _get_clip(self, frames: FrameSource) -> ClipLayout:
+        choices = self._choices
+        needs_next_frame = get_shared(self.settings, "stack_size") == self._frames_per_embedding - 1  # for flow
+        extra = 1 if needs_next_frame else 0
+        fps = get_requested_fps(choices, frames.track)
+        return ClipLayout(length=self._frames_per_embedding - extra, extra_frames=extra, fps=fps, choices=choices)
+
+    def _create_audio_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
+        if self._choices.has_steps and self.splitting is None:
+            return self._create_audio_step_sampler(window, segment)
+        track = self.source.sound_track(self.options)
+        if self.splitting is not None:
+            return AdaptiveAudioSampler(self.splitting, window, track, segment, self.settings)
+        return AudioSampler(window, track, segment, self.settings)
+
+    def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> AudioStepSampler:
+        """Return a sampler whose steps are those of the source's video, if it has one."""
+        source, options, choices = self.source, self.options, self._choices
+        try:
+            video = source.frame_track(options)
+        except NotApplicableError:
+            video = None
+        if video is None or video.is_picture:
+            audio = source.sound_track(options)
+            if any(length is not None and length.in_frames for length in (choices.every, choices.window)):
+                hint = Hint("give {every} and {window} in seconds")
+                raise MediaError(f"{source.location}: there is no video whose frames could be counted", hints=[hint])
+            if self._can_stream_steps():
+                return StreamingAudioStepSampler(window, source, audio, segment, self.settings)
+            timeline = None
+            extent = get_audio_extent(source, audio)
+        else:
+            timeline = get_timeline(video, self.read_frame_times)
+            extent = timeline.start, timeline.end
+            try:
+                audio = source.sound_track(options)
+            except NotApplicableError:
+                audio = SilentTrack(*extent, window.rate)
+        grid = StepGrid(choices, segment or Segment(), extent, timeline)
+        return AudioStepSampler(grid, window, audio, segment, self.settings)
+
+    def _can_stream_steps(self) -> bool:
+        """Return False if the length of the audio is needed in advance, as for the middle of a segment."""
+        every, window = self._choices.every, self._choices.window
+        if every is None or any(get_segmentation_settings(self.settings)):
+            return False
+        return max(every.amount, (window or every).amount) <= MAX_STREAMED_SECONDS

@@ -1,0 +1,450 @@
+"""Turns the samples of one continuous time range, a whole source or one segment, into embeddings.
+
+Its items move through the models of each stream as chunks, windows and batches:
+
+    frames     0 1 2 3 | 4 5 6 7 | 8 9        each chunk is preprocessed by one task
+    flow       0 1 2 3 | 4 5 6 7 | 8          windows of 2 frames, step 1: one flow field per pair
+    I3D        0 … 3     4 … 7                windows of 4 flow fields, step 4; field 8 is never computed
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from ..._utils.signals import raise_if_stopped, wait_for_result
+from ...errors import SettingsError
+from ...media import AudioChunk, Frame
+from ...media.timeline.windows import Window
+from ...messages import Hint, Message, either
+from ...runtimes.memory_budget import format_gigabytes, get_memory_budget
+from ...runtimes.thread_pools import get_thread_pools
+from ...runtimes.timing import timed
+from ..inference.batching import (
+    Batch,
+    Batcher,
+    InputItem,
+    ItemRef,
+    PendingWindow,
+    PreprocessingChunk,
+    WindowCounter,
+    estimate_frame_bytes,
+)
+from ..inference.model_host import ModelHost
+from ..inference.window_planning import ClipPlanner, WindowPlanner
+from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
+from ..sampling.base import Sampler
+from ..sampling.visual_sampler import build_frame_filter
+from ..stream import Chain, Stream
+from ..time_steps import EmbeddingSpan, OverlapJoiner, StepJoiner, TimedEmbedding
+from .temporal_pooling import StepPooler
+
+CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
+
+KeyedEmbeddings = Iterator[tuple[str, TimedEmbedding]]  # (stream key, embedding)
+
+
+@dataclass(frozen=True)
+class Inference:
+    """The loaded models of a feature, and how their inputs are batched."""
+
+    get_runner: Callable[[Stream], ModelHost]
+    batcher: Batcher
+    batch_size: int | None  # the user's
+    item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # behind each stream's latest embedding
+    window_counter: WindowCounter = field(default_factory=WindowCounter)
+
+
+class SegmentProcessor:
+    """Samples a time range and feeds it to the chain of each stream: `push` every sample, then `end` and `drain`.
+
+    These methods are lazy: their results must be iterated. `on_frame` sees each frame before its embedding is yielded.
+    """
+
+    def __init__(
+        self,
+        streams: Sequence[Stream],
+        sampler: Sampler,
+        inference: Inference,
+        on_frame: Callable[[Any], object] | None = None,
+    ) -> None:
+        self.sampler = sampler
+        self._chains: dict[str, Chain] = {
+            stream.key: stream.create_chain(sampler) or StreamChain(stream, sampler, inference) for stream in streams
+        }
+        self.joiners: dict[str, StepJoiner] = {}
+        for stream in streams:
+            if sampler.step_grid is not None:
+                self.joiners[stream.key] = StepPooler(stream, sampler)
+            elif stream.steps or stream.join:
+                self.joiners[stream.key] = (stream.join or OverlapJoiner)()
+        self._counts = dict.fromkeys(self._chains, 0)
+        self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
+        self._on_frame = on_frame
+        self._items: list[InputItem] = []  # selected, but too few for a chunk
+        self._frame_size: tuple[int, int] | None = None
+        chains = [stream.chain() for stream in streams]  # empty for a stream without a model
+        self._first_runners = [inference.get_runner(chain[0]) for chain in chains if chain]
+        self._is_sparse = bool(build_frame_filter([sampler]))
+        self._chunk_size = 1
+
+    @property
+    def is_done(self) -> bool:
+        return self.sampler.is_done
+
+    def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
+        """Add the next sample of a track, and yield the embeddings that are ready."""
+        return self._collect(self.sampler.push(sample))
+
+    def end(self) -> KeyedEmbeddings:
+        """Signal the end of the input. The remaining windows are then in flight, or wait in the batcher."""
+        yield from self._collect(self.sampler.finish())
+        yield from self._push_items(self._items, is_last=True)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether `drain` would return without waiting for a model."""
+        return all(chain.is_ready for chain in self._chains.values())
+
+    def drain(self) -> KeyedEmbeddings:
+        """Wait for the remaining embeddings and yield them."""
+        for key, chain in self._chains.items():
+            yield from self._join_steps(key, chain.drain())
+            if key in self.joiners:
+                yield from self._defer_padded(key, self.joiners[key].finish())
+        # Keep the streams equally long: a tail of one frame can be padded for RGB, but flow needs a pair of frames.
+        for key, embedding in self._padded.items():
+            if self._counts[key] == min(self._counts.values()):
+                yield key, embedding
+
+    def catch_up(self) -> KeyedEmbeddings:
+        """Yield all embeddings of the samples so far, without waiting for a full chunk or batch."""
+        yield from self._push_items(self._items)
+        for key, chain in self._chains.items():
+            if isinstance(chain, StreamChain):
+                yield from self._join_steps(key, chain.catch_up())
+
+    def cancel(self) -> None:
+        for chain in self._chains.values():
+            chain.cancel()
+
+    def _collect(self, items: Iterable[InputItem]) -> KeyedEmbeddings:
+        """Gather items into chunks, and pass each full chunk on."""
+        for item in items:
+            if isinstance(item, Frame) and item.size != self._frame_size:
+                yield from self._push_items(self._items)
+                self._frame_size = item.size
+            if not self._items:
+                self._chunk_size = self._choose_chunk_size(item)
+            self._items.append(item)
+            if len(self._items) >= self._chunk_size:
+                yield from self._push_items(self._items)
+
+    def _choose_chunk_size(self, first: InputItem) -> int:
+        """Use smaller chunks for large frames: a chunk is decoded before its memory is reserved."""
+        frame_bytes = max(1, estimate_frame_bytes([first]))
+        if self._is_sparse:  # such frames arrive slowly, so each is sent on without waiting for the next
+            return 1
+        preferred = max((runner.choose_chunk_size(first) for runner in self._first_runners), default=1)
+        max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
+        return max(1, min(preferred, max_frames))
+
+    def _push_items(self, items: list[InputItem], *, is_last: bool = False) -> KeyedEmbeddings:
+        self._items = []
+        if self._on_frame is not None:
+            for item in items:
+                self._on_frame(item)
+        for key, chain in self._chains.items():
+            embeddings = chain.end(items) if is_last else chain.push(items)
+            yield from self._join_steps(key, embeddings)
+
+    def _join_steps(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
+        """Turn a stream's outputs per window into its time steps, if it has several per window."""
+        if key in self.joiners:
+            embeddings = (step for embedding in embeddings for step in self.joiners[key].push(embedding))
+        return self._defer_padded(key, embeddings)
+
+    def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
+        """Yield the embeddings, but hold back a padded one until the next arrives: `drain` may drop the last one."""
+        for embedding in embeddings:
+            self._counts[key] += 1
+            if key in self._padded:
+                yield key, self._padded.pop(key)
+            if embedding.span.padding:
+                self._padded[key] = embedding
+            else:
+                yield key, embedding
+
+
+class StreamChain:
+    """Runs a stream's model on one video. Used like `SegmentProcessor`.
+
+    It yields embeddings in order, and holds at most one window of items and a few batches. With `Stream.over`, items
+    first pass through that stream's own chain, whose `consumers` are this stream and any after it.
+    """
+
+    def __init__(
+        self, stream: Stream, sampler: Sampler, inference: Inference, consumers: Sequence[Stream] = ()
+    ) -> None:
+        self._stream = stream
+        consumer = consumers[0] if consumers else None
+        self._upstream = (
+            None if stream.over is None else StreamChain(stream.over, sampler, inference, [stream, *consumers])
+        )
+        window = stream.window
+        if stream.over is not None:  # the items between windows are skipped upstream
+            window = replace(window, step=min(window.step, window.size))
+        # A consumer of single items does not constrain this model, which can then run in full batches.
+        self._next_window = None if consumer is None or consumer.window == Window() else consumer.window
+        self._planner: WindowPlanner | ClipPlanner
+        if sampler.makes_clips:
+            self._planner = ClipPlanner(sampler, stream, output=consumers[-1] if consumers else stream)
+        else:
+            self._planner = WindowPlanner(window, self._next_window)
+        self._allows_any_shape = sampler.step_grid is not None and sampler.media_type == "audio"
+        self._margin = stream.get_margin() if consumer is None else 0
+        self._last: list[InputItem] = []  # the latest item, to repeat as the margin
+        self._num_retained = 0  # how many of the latest items to keep for `_repeat`
+        if stream.window.tail == "cycle":
+            self._first._num_retained = stream.frames_per_embedding
+        self._item_shapes = inference.item_shapes
+        self._window_counter = inference.window_counter
+        self._batcher = inference.batcher
+        self._runner = inference.get_runner(stream)
+        self._requested_batch_size = inference.batch_size
+        self._batch_size = self._runner.choose_batch_size(stream, inference.batch_size)
+        self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
+        self._first_chunk: Future[Sequence[Any]] | None = None
+        self._is_memory_checked = False
+        self._item_bytes = 0  # after preprocessing; 0 until that is known
+        self._pending_chunks: deque[Future[Sequence[Any]]] = deque()
+        self._running: deque[tuple[Batch, int]] = deque()  # the batch and index of each window in flight
+
+    @property
+    def _first(self) -> StreamChain:
+        """The chain whose items are the frames or excerpts."""
+        return self if self._upstream is None else self._upstream._first
+
+    def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
+        """Add frames or excerpts, and return the embeddings that are ready."""
+        raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
+        if self._margin and items:
+            before = [] if self._last else [items[0]] * self._margin
+            self._last = [items[-1]]
+            items = [*before, *items]
+        if self._upstream is not None:
+            items = self._upstream.push(items)
+        self._preprocess(items)
+        return list(self._pop_ready())
+
+    def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
+        """Add the last items, and yield the embeddings that are ready."""
+        planner = self._first._planner
+        if isinstance(planner, WindowPlanner):
+            yield from self._push_last(items, planner)
+        else:
+            yield from self.push(items)
+        self._drain_upstream()
+        yield from self._pop_ready()
+        self._submit_tail()
+
+    @property
+    def is_ready(self) -> bool:
+        return all(batch.results.done() for batch, _ in self._running)
+
+    def drain(self) -> Iterator[TimedEmbedding]:
+        while self._running:
+            with timed("waiting for the model"):
+                wait_for_result(self._running[0][0].results)
+            yield from self._pop_ready()
+
+    def catch_up(self) -> Iterator[TimedEmbedding]:
+        if self._upstream is not None:
+            self._preprocess(list(self._upstream.catch_up()))
+        self._flush()
+        yield from self.drain()
+
+    def cancel(self) -> None:
+        if self._upstream is not None:
+            self._upstream.cancel()
+        for batch, index in self._running:
+            batch.windows[index] = None
+        self._running.clear()
+
+    def _push_last(self, items: Sequence[InputItem], planner: WindowPlanner) -> Iterator[TimedEmbedding]:
+        """Add the last items if a sliding window needs them, and then the repeats that follow them."""
+        stream = self._stream
+        before = planner.num_offered
+        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
+        if completes_window or stream.window.tail != "drop" or stream.window.spare:
+            yield from self.push(items)
+        if self._last:
+            yield from self.push(self._last * self._margin)
+        count = stream.cycled(planner.num_offered)
+        if count:
+            self._first._repeat(count, stream.frames_per_embedding - count)
+
+    def _count_windows(self, items: int) -> int:
+        """Return how many windows this model gets from this many frames or excerpts."""
+        for stream in self._stream.chain():
+            items = stream.window.rows(items)
+        return items
+
+    def _drain_upstream(self) -> None:
+        """Wait for the remaining embeddings of the earlier models, and add them as items."""
+        upstream = self._upstream
+        if upstream is not None:
+            upstream._drain_upstream()
+            upstream._submit_tail()
+            upstream._flush()
+            self._preprocess(list(upstream.drain()))
+
+    def _preprocess(self, items: Sequence[InputItem]) -> None:
+        """Start preprocessing the items that lie in a window. Blocks while too many chunks are in flight."""
+        needed = self._planner.select_needed(items)
+        if not needed:
+            return
+        size = self._runner.choose_chunk_size(needed[0])
+        for start in range(0, len(needed), size):
+            self._start_chunk(needed[start : start + size])
+
+    def _start_chunk(self, items: Sequence[InputItem]) -> None:
+        while self._pending_chunks and self._pending_chunks[0].done():
+            self._pending_chunks.popleft()
+        if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
+            with timed("waiting for preprocessing"), suppress(Exception):  # the chunk's windows report the error
+                wait_for_result(self._pending_chunks.popleft())
+        chunk = PreprocessingChunk(self._stream, items, self._runner)
+        self._pending_chunks.append(chunk.preprocessed)
+        self._first_chunk = self._first_chunk or chunk.preprocessed
+        if self._runner.needs_item_size:  # once per model: its first batch must not be sized by a guess
+            self._check_memory(wait=True)
+        self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
+        self._check_memory()
+
+    def _repeat(self, count: int, missing: int) -> None:
+        """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
+        tail = list(self._items)[-count:]
+        # Repeats keep the last item's timestamps. A window sums the padding of its items, and flow's pairs overlap,
+        # so only the final repeat, which is in one pair, carries the count.
+        repeats = []
+        for index in range(missing):
+            padding = missing if index == missing - 1 else 0
+            span = replace(tail[-1].span, padding=padding)
+            repeats.append(tail[index % count]._replace(span=span))
+        self._add(repeats)
+
+    def _submit_tail(self) -> None:
+        remaining = self._planner.end()
+        if remaining:
+            self._check_memory(wait=True)
+            self._submit(remaining)
+        # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
+        if not self._batcher.across_videos or self._stream.is_frame_sized:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._batcher.flush(self._stream)
+
+    def _pop_ready(self) -> Iterator[TimedEmbedding]:
+        """Yield the finished embeddings in order, or raise a window's error. Blocks if too many are in flight."""
+        excess = self._count_excess()
+        if excess > 0:
+            last_excess_batch, _ = self._running[excess - 1]
+            with timed("waiting for the model"):
+                wait_for_result(last_excess_batch.results)  # the earlier passes have started, too
+        while self._running and (excess > 0 or self._running[0][0].results.done()):
+            batch, index = self._running.popleft()
+            result = batch.results.result()[index]
+            if not isinstance(result, TimedEmbedding):
+                raise result or AssertionError("a canceled window has no result")
+            excess -= 1
+            assert self._first_chunk is not None
+            self._item_shapes[self._stream.key] = tuple(self._first_chunk.result()[0].shape)
+            yield result
+
+    def _add(self, items: Sequence[ItemRef]) -> None:
+        """Buffer items, submit the windows that they complete, and drop the items that no later window needs."""
+        self._items += items
+        complete = self._planner.add(len(items))
+        if complete:
+            self._submit(complete)
+            if self._next_window is not None:
+                self._flush()
+        needed = max(self._planner.num_items - self._planner.oldest_needed, self._num_retained)
+        while len(self._items) > needed:
+            self._items.popleft()
+        if isinstance(self._planner, ClipPlanner):
+            self._check_buffered_frames()
+
+    def _check_buffered_frames(self) -> None:
+        """Raise SettingsError if windows overlap so much that the frames of later clips do not fit in memory."""
+        limit = get_memory_budget().limit
+        if len(self._items) * self._item_bytes > limit:
+            cause = Message(
+                "the frames of overlapping windows exceed the {memory_limit} of {}", format_gigabytes(limit)
+            )
+            raise SettingsError(cause, hints=[either(Hint("shorten {window}"), Hint("raise {memory_limit}"))])
+
+    def _submit(self, windows: Sequence[Sequence[int]]) -> None:
+        """Pad these windows, which hold item indices, and hand them to the batcher."""
+        assert self._first_chunk is not None
+        first = self._planner.num_items - len(self._items)  # the index of the oldest buffered item
+        size = self._stream.window.size
+        buffered = list(self._items)
+        pending = []
+        for window in windows:
+            items = [buffered[index - first] for index in window]
+            padded = items if len(items) == size else self._stream.pad(items, size)
+            pending.append(PendingWindow(padded, size - len(items), self._first_chunk, self._allows_any_shape))
+        for batch, index in self._batcher.add(self._stream, self._runner.model, self._batch_size, pending):
+            self._running.append((batch, index))
+            self._window_counter.add(batch)
+
+    def _count_excess(self) -> int:
+        """Return by how many windows the work in flight exceeds its limit.
+
+        The limit covers the running passes, the next one, and the chunks in preprocessing. With less, the decoding
+        thread would wait although an inference thread is idle.
+        """
+        if get_memory_budget().is_exceeded:
+            self._flush()  # an incomplete batch must not wait for more windows
+            return len(self._running)
+        pools = get_thread_pools()
+        new_items = min(self._stream.window.step, self._stream.window.size)  # per window
+        in_chunks = pools.num_preprocessing_threads * self._runner.chunk_size // new_items
+        limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
+        if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
+            limit += min(self._next_window.step, self._next_window.size)
+        return len(self._running) - limit
+
+    def _check_memory(self, *, wait: bool = False) -> None:
+        """Once the first item is preprocessed, fit the batch size to its size, or raise SettingsError."""
+        if self._is_memory_checked or self._first_chunk is None or not (wait or self._first_chunk.done()):
+            return
+        self._is_memory_checked = True
+        try:
+            first = self._first_chunk.result()[0]
+        except Exception:  # the chunk's windows report the error
+            return
+        self._item_bytes = first.nbytes
+        window = self._stream.window
+        next_window = self._next_window or Window()
+        frames_per_embedding = (next_window.size - 1) * window.step + window.size
+        self._stream.check_memory(frames_per_embedding, first.nbytes)
+        previous_size = self._batch_size
+        self._batch_size = self._runner.choose_batch_size(self._stream, self._requested_batch_size, first)
+        if self._batch_size < previous_size:
+            self._flush()  # the windows that were waiting for a batch of the old size
+
+
+def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:
+    if isinstance(item, TimedEmbedding):
+        return ItemRef(item.span, chunk, position)
+    span = EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
+    excerpt = item if isinstance(item, AdaptiveExcerpt) else None
+    return ItemRef(span, chunk, position, excerpt)

@@ -1,0 +1,290 @@
+"""Processes each segment of a source as if it were a separate file, in a single decoding pass.
+
+frames     0 1 2 3 4 5 6 | 7 8 9 | 10 11 12 13 14         two cuts; windows of 4 frames, step 2
+windows    0 1 2 3                 10 11 12 13            the second shot is too short
+               2 3 4 5
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from itertools import accumulate
+
+from ...errors import MediaError
+from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ...media.timeline.frame_ranges import intersect_segments
+from ...media.timeline.frame_rates import as_fraction
+from ...media.timeline.segments import MAX_SECONDS, Segment, format_seconds
+from ...settings.feature_settings import Reduction
+from ..sampling.audio_sampler import AudioSampler
+from ..sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
+from ..sampling.base import Sampler
+from ..sampling.frame_sampler import FrameSampler
+from ..sampling.visual_sampler import VisualSampler, build_frame_filter
+from ..stream import Stream
+from ..time_steps import TimedEmbedding
+from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
+from .temporal_pooling import SegmentPooler
+
+MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
+SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
+
+
+@dataclass(frozen=True)
+class Segmentation:
+    """The segments of one source.
+
+    During decoding, a `ShotFollower` may append segments, and shorten the last one before its last frame arrives.
+    """
+
+    segments: Sequence[Segment]  # sorted by start; they may overlap
+    create_sampler: Callable[[Segment], Sampler]
+    reduction: Reduction | None  # how each segment is pooled into one embedding
+    texts: Mapping[Segment, str] | None = None  # what is said in each segment, if they are sentences
+
+
+def to_segment(start: float, end: float | None) -> Segment | None:
+    """Return the part of a time range from 0 s on, or None if it is empty."""
+    start = max(0, start)
+    if end is None:
+        return Segment(as_fraction(start))
+    return Segment(as_fraction(start), as_fraction(end)) if start < end else None
+
+
+def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[Segment]:
+    """Return the part of each segment that lies within `bounds`, omitting empty ones."""
+    clipped = (intersect_segments(segment, bounds) for segment in segments if segment)
+    return [segment for segment in clipped if segment]
+
+
+def warn_if_beyond_end(
+    source: MediaSource, track: Track, segments: Sequence[Segment], duration: Fraction | None = None
+) -> None:
+    """Warn once if segments end after more than twice the duration, and so are probably not in seconds."""
+    duration = duration or track.end_seconds
+    if not duration:
+        return
+    far = [segment for segment in segments if (segment.end or segment.start) > 2 * duration + 1]
+    if not far or (2 * len(far) < len(segments) and all(segment.start >= duration for segment in far)):
+        return  # a few stray segments yield no embeddings, and get their own warning
+    last = max(segment.end or segment.start for segment in far)
+    rates = {"frames": getattr(track, "fps", None), "ms": 1000}
+    units = [unit for unit, rate in rates.items() if rate and last / rate <= duration + 1]
+    if units:
+        columns = ", or ".join(f"start_{unit} and end_{unit}" for unit in units)
+        cause = f"if the times are in {' or '.join(units)}, name the columns {columns}"
+    else:
+        cause = "check that the times are in seconds and count from the start of this file"
+    source.warnings.add(
+        f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"
+    )
+
+
+def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
+    """Like `build_frame_filter`, but for thousands of segments: a time range is tested only against those near it."""
+    ordered = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
+    ordered.sort(key=lambda sampler: sampler.segment.start)
+    if build_frame_filter(ordered) is None:
+        return None
+    starts = [sampler.segment.start for sampler in ordered]
+    latest_ends = list(accumulate((sampler.segment.end or MAX_SECONDS for sampler in ordered), max))
+
+    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        first = bisect_left(latest_ends, seconds - SEGMENT_MARGIN_SECONDS)
+        stop = bisect_right(starts, end_seconds + SEGMENT_MARGIN_SECONDS)
+        return any(sampler.may_select(seconds, end_seconds) for sampler in ordered[first:stop])
+
+    return wants
+
+
+class MultiSegmentProcessor:
+    """Runs one `SegmentProcessor` per segment, behind the same interface. Yields embeddings segment by segment."""
+
+    def __init__(self, streams: Sequence[Stream], segmentation: Segmentation, inference: Inference) -> None:
+        self._streams, self._segmentation, self._inference = streams, segmentation, inference
+        self._num_started = 0
+        self._latest = Segment()  # the last one that has started
+        self._active: deque[_ActiveSegment] = deque()
+        self._shapes: dict[str, tuple[int, ...]] = {}
+        self.sample_counts: list[int] = []  # selected frames or audio samples of each segment that has ended
+        self.warnings: list[str] = []
+
+    @property
+    def is_done(self) -> bool:
+        return len(self.sample_counts) == len(self._segmentation.segments)
+
+    def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
+        """Start the segments that a sample reaches, feed it to all active ones, and yield the ready embeddings."""
+        segments = self._segmentation.segments
+        if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found its end
+            self._latest = segments[self._num_started - 1]
+            self._active[-1].shorten(self._latest)
+        while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
+            self._start_next()
+        for active in self._active:
+            if not active.has_ended and not active.push(sample):
+                self._end(active)
+        while self._active and self._active[0].has_ended:
+            if not self._active[0].processor.is_ready:
+                if len(self._active) <= MAX_PENDING_SEGMENTS:
+                    break
+                self._inference.batcher.flush_all()
+            yield from self._finish_first()
+        if self._active:
+            yield from self._pop_embeddings(self._active[0])
+
+    def end(self) -> KeyedEmbeddings:
+        for active in self._active:
+            if not active.has_ended:
+                self._end(active)
+        # Time steps continue after the end of the audio, as long as the video does.
+        for segment in self._segmentation.segments[self._num_started :]:
+            grid = self._segmentation.create_sampler(segment).step_grid
+            if grid is None or segment.start >= grid.source_end:
+                break
+            self._start_next()
+            self._end(self._active[-1])
+        return iter(())
+
+    @property
+    def is_ready(self) -> bool:
+        return all(active.processor.is_ready for active in self._active)
+
+    def drain(self) -> KeyedEmbeddings:
+        while self._active:
+            yield from self._finish_first()
+
+    def catch_up(self) -> KeyedEmbeddings:
+        while self._active and self._active[0].has_ended:
+            yield from self._finish_first()
+        if self._active:
+            self._active[0].catch_up()
+            yield from self._pop_embeddings(self._active[0])
+
+    def cancel(self) -> None:
+        for active in self._active:
+            active.processor.cancel()
+
+    def _start_next(self) -> None:
+        self._latest = self._segmentation.segments[self._num_started]
+        self._num_started += 1
+        sampler = self._segmentation.create_sampler(self._latest)
+        processor = SegmentProcessor(self._streams, sampler, self._inference)
+        self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.reduction))
+
+    def _end(self, active: _ActiveSegment) -> None:
+        active.end()
+        self.sample_counts.append(active.processor.sampler.num_selected)
+        self.warnings += active.processor.sampler.warnings()
+
+    def _finish_first(self) -> KeyedEmbeddings:
+        self._active[0].finish()
+        return self._pop_embeddings(self._active.popleft())
+
+    def _pop_embeddings(self, active: _ActiveSegment) -> KeyedEmbeddings:
+        """Yield a segment's finished embeddings, with its text. Raises MediaError if their shape changes."""
+        while active.embeddings:
+            key, embedding = active.embeddings.popleft()
+            if self._shapes.setdefault(key, embedding.value.shape) != embedding.value.shape:
+                raise MediaError(
+                    f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
+                    "need one size; split the video there"
+                )
+            if self._segmentation.texts is not None:
+                span = replace(embedding.span, text=self._segmentation.texts[active.segment])
+                embedding = replace(embedding, span=span)
+            yield key, embedding
+
+
+class _ActiveSegment:
+    """A segment in progress. Trims its audio, and clips or pools its embeddings; the sampler selects its frames."""
+
+    def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], reduction: Reduction | None) -> None:
+        sampler = processor.sampler
+        self.processor = processor
+        self.segment = sampler.segment
+        self.embeddings: deque[tuple[str, TimedEmbedding]] = deque()
+        self.has_ended = False
+        self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()  # these extend beyond the samples so far
+        self._has_samples = False
+        self._ended_types: set[type] = set()  # `Frame` or `AudioChunk`, once that track has passed the segment's end
+        self._end = self.segment.start  # the end of the samples received so far
+        known_ends = [end for end in (self.segment.end, sampler.end_seconds) if end]
+        middle = (self.segment.start + min(known_ends, default=0)) / 2
+        self._poolers: dict[str, SegmentPooler] = {}
+        if reduction:
+            for stream in streams:
+                self._poolers[stream.key] = SegmentPooler(
+                    stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
+                )
+
+    def shorten(self, segment: Segment) -> None:
+        """Replace the segment with one that has the same start, and whose last frame is still to come."""
+        sampler = self.processor.sampler
+        assert isinstance(sampler, FrameSampler) and segment.start == self.segment.start
+        self.segment = segment
+        sampler.set_segment(segment)
+
+    def push(self, sample: Frame | AudioChunk) -> bool:
+        """Add a sample, and return whether more are needed."""
+        within = _trim_audio(sample, self.segment) if isinstance(sample, AudioChunk) else sample
+        if within is not None and type(sample) not in self._ended_types:
+            self._has_samples = True
+            if isinstance(sample, Frame) or isinstance(self.processor.sampler, AudioSampler):
+                _, self._end = self.segment.overlap(sample.seconds, sample.end_seconds)
+            self._add(self.processor.push(within))
+        if self.segment.ends_by(sample.end_seconds):
+            self._ended_types.add(type(sample))
+        audio_overdue = isinstance(sample, Frame) and self.segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
+        return len(self._ended_types) < len(self.processor.sampler.tracks) and not audio_overdue
+
+    def end(self) -> None:
+        self.has_ended = True
+        grid = self.processor.sampler.step_grid
+        if grid is not None:
+            self._end = grid.end
+        if self._has_samples or grid is not None:
+            self._add(self.processor.end())
+
+    def catch_up(self) -> None:
+        self._add(self.processor.catch_up())
+
+    def finish(self) -> None:
+        self._add(self.processor.drain())
+        for key, pooler in self._poolers.items():
+            pooled = pooler.result(self.segment.start, self._end)
+            if pooled is not None:
+                self.embeddings.append((key, pooled))
+
+    def _add(self, embeddings: KeyedEmbeddings) -> None:
+        """Clip or pool embeddings. Those that may overrun the segment wait, since its end may not be known yet."""
+        self._unclipped += embeddings
+        while self._unclipped and (self.has_ended or self._unclipped[0][1].span.end_seconds <= self._end):
+            key, embedding = self._unclipped.popleft()
+            if self._poolers:
+                self._poolers[key].add(embedding, self.segment)
+            else:
+                _, end = self.segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
+                span = replace(embedding.span, end_seconds=end)
+                self.embeddings.append((key, replace(embedding, span=span)))
+
+
+def _reaches(sample: Frame | AudioChunk, segment: Segment) -> bool:
+    # The second test is for a frame without duration: the first of two with the same timestamp.
+    return segment.start < sample.end_seconds or segment.start == sample.seconds
+
+
+def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
+    """Return the part of a chunk that lies in the segment, or None if there is none."""
+    start, end = segment.overlap(sample.seconds, sample.end_seconds)
+    if (start, end) == (sample.seconds, sample.end_seconds):
+        return sample
+    within = segment.select_ticks(range(len(sample.waveform)), sample.rate, sample.seconds)
+    if not within:
+        return None
+    waveform = sample.waveform[within.start : within.stop]
+    return AudioChunk(start, end, sample.rate, waveform=waveform, layout=sample.layout, warnings=sample.warnings)

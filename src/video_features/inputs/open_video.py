@@ -1,0 +1,139 @@
+"""Opens one video from Python: for a user's own code with `open_video`, and for an `Extractor`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from dataclasses import fields
+from itertools import islice
+from pathlib import PurePath
+from typing import Any, Literal, TypeGuard
+
+from .._utils.hints import names_keywords_as_written
+from ..errors import MediaError, SettingsError
+from ..media import MediaSource, ReadOptions, Source, open_source
+from ..media.identification.identity import Frames
+from ..media.sources.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
+from ..media.sources.memory_frames import FrameIterator, as_source
+from ..media.sources.memory_sources import Pipe
+from ..media.timeline.segments import make_segment
+from ..media.video_reader import VideoReader
+from ..media.video_spec import Video
+from ..runtimes.memory_budget import default_memory_limit
+from ..settings import RunSettings, VideoModelSettings
+from ..settings.parsing import parse_settings
+
+
+@names_keywords_as_written
+def open_video(
+    source: Source | Frames | Video,
+    *,
+    source_fps: float | None = None,
+    start_seconds: float | None = None,
+    end_seconds: float | None = None,
+    colors: Literal["tagged", "bt601"] = "tagged",
+    memory_limit: int | str | None = None,
+    **settings: Any,
+) -> VideoReader:
+    """Open a video to read its frames by index or by time, and its audio. Use the result in a `with` statement.
+
+    Args:
+        source: Anything that `Extractor.extract` takes, such as a path, a URL, a member of an archive, bytes, or a
+            `Video` from `read_list`.
+        source_fps: Frames per second of a folder of images or an array.
+        start_seconds: The start of the time range to read. By default, the start of the source.
+        end_seconds: Its end. By default, the end of the source.
+        colors: The matrix that converts YUV to RGB: the one that the video is tagged with, or always BT.601.
+        memory_limit: The largest array that one call may return, such as "4GB". By default, a quarter of the
+            machine's memory.
+        **settings: Other settings of decoding, such as `video_stream`, `box`, `tone_map` and `channels`.
+
+    Raises:
+        MediaError: The source cannot be opened.
+        SettingsError: A setting or the time range is invalid.
+    """
+    unknown = settings.keys() - {"box", "channels", *(field.name for field in fields(ReadOptions))}
+    if unknown:
+        raise TypeError(f"open_video() got an unexpected keyword argument {min(unknown)!r}")
+    decoding = parse_settings(VideoModelSettings, {"colours": colors, **settings}, owner="open_video")
+    run = parse_settings(RunSettings, {"memory_limit": memory_limit}, owner="open_video")
+    video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="open_video")
+    return VideoReader(
+        opened,
+        ReadOptions.of(decoding),
+        segment=opened.segment,
+        columns=dict(video.columns or {}),
+        max_bytes=run.memory_limit or default_memory_limit(processes=1),
+        channels=decoding.channels,
+        box=decoding.box,
+        owns_source=True,
+    )
+
+
+def open_single_video(
+    source: Source | Frames | Video,
+    source_fps: float | None,
+    start_seconds: float | None,
+    end_seconds: float | None,
+    *,
+    caller: str,
+    reads_once: bool = False,
+) -> tuple[Video, MediaSource]:
+    """Check the arguments of a function that reads one video, and return that video and its open source.
+
+    Unless the caller `reads_once`, the frames of a generator are collected first.
+    """
+    fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
+    segment = make_segment(start_seconds, end_seconds)
+    name = "array"
+    video_id = columns = None
+    if isinstance(source, Video):
+        if segment is not None and source.segment is not None:
+            raise SettingsError(
+                f"the Video already has a time range ({source.segment.describe()}); "
+                "leave out start_seconds and end_seconds"
+            )
+        segment = segment or source.segment
+        name = source.path
+        video_id = source.id
+        columns = source.columns
+        source = source.source
+    video: Source = as_source(source)
+    _check_single_input(video, caller, has_fps=fps is not None)
+    if reads_once and is_live_source(video):
+        from ..media.sources.live_sources import open_live_source  # imports the FFmpeg libraries
+
+        opened: MediaSource = open_live_source(video, name, fps, segment)
+    else:
+        opened = open_source(video, fps=fps, segment=segment, array_name=name)
+    start = None if segment is None else float(segment.start)
+    end = float(segment.end) if segment is not None and segment.end else None
+    return Video(video, start, end, video_id, columns=columns), opened
+
+
+def is_live_source(source: object) -> TypeGuard[FrameIterator | Pipe]:
+    return isinstance(source, Pipe) or (isinstance(source, FrameIterator) and source.is_unread)
+
+
+def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
+    """Raise MediaError for a list, or for a folder that is not the frames of one video."""
+    model = "feature" if caller == "open_video" else "extractor"
+    hint = f"{caller} reads one video; for several, use video_features.extract(videos, {model})"
+    if isinstance(source, Iterator):
+        found = [type(item).__name__ for item in islice(source, 1)]
+        if not found:
+            raise MediaError("the iterator has no frames")
+        raise MediaError(f"expected an iterator of frames, found one of {found[0]}: {hint}")
+    if isinstance(source, list | tuple | set | dict):
+        raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}: {hint}")
+    if not isinstance(source, str | os.PathLike):
+        return
+    try:
+        with os.scandir(os.fspath(source)) as entries:
+            suffixes = {PurePath(entry.name).suffix.lower() for entry in entries}
+    except (OSError, ValueError):  # not a folder
+        return
+    if suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES)):
+        raise MediaError(f"{os.fspath(source)}: a folder with no images in it: {hint}")
+    if not has_fps and not suffixes.isdisjoint(VIDEO_SUFFIXES):
+        raise MediaError(f"{os.fspath(source)}: a folder with videos: {hint}, or pass source_fps to read its images")

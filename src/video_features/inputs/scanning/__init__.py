@@ -1,0 +1,1 @@
+"""Finds the inputs in folders, archives and object storage."""

@@ -1,0 +1,228 @@
+"""Walks a folder tree, optionally by a glob, and says which paths such a walk covers."""
+
+from __future__ import annotations
+
+import errno
+import glob
+import logging
+import os
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatch
+from itertools import takewhile
+from pathlib import Path, PurePath
+from typing import NamedTuple
+
+from ...errors import SettingsError, escape_unprintable
+from ...media.sources.image_folders import is_series_path
+from ...media.sources.image_series import compile_template
+from ...media.sources.source_paths import stat_source
+from ...messages import Message
+from ...storage.paths.locations import Location, absolute_path
+from ...storage.paths.member_paths import has_archive_suffix
+from .skip_rules import SkippedEntries, find_path_rule, find_rule
+
+log = logging.getLogger(__name__)
+
+ANY_DEPTH = "**"
+Positions = frozenset[int]  # the indices of a pattern's parts that the next name may match
+
+
+class Glob:
+    """A pattern as in `Path.glob`, which is matched name by name. Its suffix matches in any case: cameras write A.MP4.
+
+    Args:
+        pattern: By default, all files.
+        recursive: Match at any depth.
+
+    Attributes:
+        parts: The pattern's folders and name.
+        prefix: Its first folders, as far as they have no wildcards.
+        is_for_folders: Whether it matches no files, like `*/`.
+        series: For a name such as `img_%05d.jpg`, what its images match.
+    """
+
+    def __init__(self, pattern: str | None, *, recursive: bool = False) -> None:
+        text = "*" if pattern is None else pattern
+        parts = PurePath(text).parts
+        if not parts or PurePath(text).anchor or any(ANY_DEPTH in part and part != ANY_DEPTH for part in parts):
+            cause = "it must be a relative path, and ** a whole name in it"
+            raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
+        self.series = compile_template(parts[-1]) if is_series_path(text) else None
+        recursive = recursive or (self.series is not None and len(parts) == 1)  # frames are in a folder per video
+        self.parts = (ANY_DEPTH, *parts) if recursive and parts[0] != ANY_DEPTH else parts
+        self.prefix = tuple(takewhile(lambda part: not glob.has_magic(part), self.parts[:-1]))
+        self.is_for_folders = text.endswith("/") or parts[-1] == ANY_DEPTH
+        self._globs = (*self.parts[:-1], re.sub(r"(?<=\.)[A-Za-z0-9]+$", _ignore_case, parts[-1]))
+        self.start = self._with_empty_matches({len(self.prefix)})  # in the folder `prefix`
+
+    def advance(self, positions: Positions, name: str, *, is_folder: bool) -> Positions:
+        """Return the positions after an entry of a folder."""
+        after = set()
+        for position in positions - {len(self.parts)}:
+            part = self._globs[position]
+            if part == ANY_DEPTH:
+                if is_folder:
+                    after.add(position)
+            elif part == "*" or fnmatch(name, part):
+                after.add(position + 1)
+        return self._with_empty_matches(after)
+
+    def is_complete(self, positions: Positions) -> bool:
+        return len(self.parts) in positions
+
+    def matches(self, path: PurePath) -> bool:
+        """Return whether the relative path of a file, or of a folder of frames, matches."""
+        if path.parts[: len(self.prefix)] != self.prefix:
+            return False
+        positions = self.start
+        for name in path.parts[len(self.prefix) :]:
+            positions = self.advance(positions, name, is_folder=True)
+        return self.is_complete(positions)
+
+    def _with_empty_matches(self, positions: set[int]) -> Positions:
+        for position, part in enumerate(self.parts):
+            if part == ANY_DEPTH and position in positions:
+                positions.add(position + 1)
+        return frozenset(positions)
+
+
+def _ignore_case(suffix: re.Match[str]) -> str:
+    return "".join(f"[{letter.lower()}{letter.upper()}]" if letter.isalpha() else letter for letter in suffix[0])
+
+
+class FolderWalk:
+    """Lists what a glob matches below a folder, except for the names that are skipped. Unreadable folders are warnings.
+
+    Links to folders are followed: under `**`, to each folder once.
+
+    Attributes:
+        files: The matching files.
+        folders: The matching folders.
+        other_archives: The archives beside them, which the pattern does not match.
+        skipped: What the skip rules have left out.
+        errors: Why some folders could not be listed.
+    """
+
+    def __init__(self, root: Path, pattern: Glob, output_path: Location | None = None, *, warns: bool = True) -> None:
+        self._warns = warns
+        self.files: list[Path] = []
+        self.folders: list[Path] = []
+        self.other_archives: list[Path] = []
+        self.skipped = SkippedEntries(pattern.parts)
+        self.errors: list[OSError] = []
+        self._pattern = pattern
+        self._outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
+        start = root.joinpath(*pattern.prefix)
+        self._real_start = Path(os.path.realpath(start))
+        self._linked = set[Path]()
+        pending = [(start, pattern.start)]
+        while pending:
+            folder, positions = pending.pop()
+            if pattern.is_complete(positions) and (folder != start or os.path.isdir(start)):  # noqa: PTH112
+                self.folders.append(folder)
+            if min(positions) < len(pattern.parts):
+                pending += reversed(list(self._visit(folder, positions)))
+
+    def _visit(self, folder: Path, positions: Positions) -> Iterator[tuple[Path, Positions]]:
+        """Note the files of a folder, and yield the subfolders to visit."""
+        try:
+            entries = _list_folder(folder)
+        except (FileNotFoundError, NotADirectoryError):  # just removed, or named by the pattern
+            return
+        except OSError as error:
+            self._warn_unreadable(folder, error.strerror)
+            self.errors.append(error)
+            return
+        self.skipped.note_names(folder, [entry.name for entry in entries])
+        series = self._pattern.series
+        is_at_name = len(self._pattern.parts) - 1 in positions
+        if series is not None and is_at_name and any(series.fullmatch(entry.name) for entry in entries):
+            self.files.append(folder / self._pattern.parts[-1])
+        for entry in entries:
+            is_folder = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
+            after = self._pattern.advance(positions, entry.name, is_folder=is_folder)
+            is_matching_file = self._pattern.is_complete(after) and not self._pattern.is_for_folders
+            if not (after if is_folder else is_matching_file):
+                if not is_folder and is_at_name and has_archive_suffix(entry.name) and not entry.name.startswith("."):
+                    self.other_archives.append(folder / entry.name)
+                continue
+            path = folder / entry.name
+            is_output_folder = is_folder and absolute_path(path) == self._outputs
+            if is_output_folder or self.skipped.add_if_skipped(path, is_folder=is_folder):
+                continue
+            if not is_folder:
+                self.files.append(path)
+                if entry.is_symlink() and not path.suffix and not os.path.exists(path):  # noqa: PTH110
+                    self._warn_unreadable(path, "a broken symlink")  # perhaps to a disk that is not mounted
+            elif not entry.is_symlink() or self._follow_link(path):
+                yield path, after
+
+    def _warn_unreadable(self, folder: Path, cause: str | None) -> None:
+        if self._warns:
+            log.warning("%s: skipped, because it cannot be listed (%s)", escape_unprintable(str(folder)), cause)
+
+    def _follow_link(self, link: Path) -> bool:
+        """Return False for a link to a folder that the walk reaches in another way."""
+        if ANY_DEPTH not in self._pattern.parts:
+            return True
+        target = Path(os.path.realpath(link))
+        if target in self._linked or self._real_start.is_relative_to(target):
+            return False
+        self._linked.add(target)
+        if not target.is_relative_to(self._real_start):
+            return True
+        return any(find_rule(name, is_folder=True) for name in target.relative_to(self._real_start).parts)
+
+
+def _list_folder(folder: Path) -> list[os.DirEntry[str]]:
+    _check_searchable(folder)
+    with os.scandir(folder) as entries:
+        return sorted(entries, key=lambda entry: entry.name)
+
+
+def _check_searchable(folder: Path) -> None:
+    """Raise OSError for a folder without the `x` permission, which can be listed although its files cannot be read."""
+    os.stat(f"{folder}/.")  # noqa: PTH116  # a Path would drop the dot
+
+
+def walk_files(root: Path) -> list[Path]:
+    """Return the files below a folder, except for those that are skipped by their name or their folder's."""
+    return FolderWalk(root, Glob(None, recursive=True)).files
+
+
+class ScanCoverage(NamedTuple):
+    """Whether a scan would find a video at some path.
+
+    Attributes:
+        is_selected: Whether the path fits the pattern and the depth of the scan, and is not skipped by name.
+        unreadable: The folder on the way to a selected path that cannot be listed now, or the broken link, if any.
+    """
+
+    is_selected: bool
+    unreadable: Path | None = None
+
+    @property
+    def is_covered(self) -> bool:
+        """Only then does a missing file mean that the video is gone."""
+        return self.is_selected and self.unreadable is None
+
+
+def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recursive: bool) -> ScanCoverage:
+    """Return whether a scan of an input folder covers the path `name` below it, which need not exist."""
+    selector = Glob(pattern, recursive=recursive)
+    if not selector.matches(name) or find_path_rule(name, selector.parts):
+        return ScanCoverage(is_selected=False)
+    for depth in range(len(name.parts) + 1):
+        path = folder.joinpath(*name.parts[:depth])
+        try:
+            if depth == len(name.parts):
+                stat_source(path)
+            else:
+                _check_searchable(path)
+                os.scandir(path).close()
+        except OSError as error:
+            is_absent = error.errno in (errno.ENOENT, errno.ENOTDIR) and not os.path.islink(path)  # noqa: PTH114
+            is_deleted = is_absent and depth > 0
+            return ScanCoverage(is_selected=True, unreadable=None if is_deleted else path)
+    return ScanCoverage(is_selected=True)

@@ -1,0 +1,275 @@
+"""What a folder scan skips, because it is not footage. The table in docs/inputs.md lists the same rules."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase, translate
+from functools import cached_property
+from pathlib import Path, PurePath
+from typing import TypeVar
+
+from ...errors import escape_unprintable
+from ...media.file_kinds import SHARED_SUFFIXES
+from ...media.sources.image_folders import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
+from ...storage.paths.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
+
+log = logging.getLogger(__name__)
+
+PathT = TypeVar("PathT", bound=PurePath)
+
+
+@dataclass(frozen=True)
+class SkipRule:
+    """One kind of files and folders.
+
+    Attributes:
+        folders: Globs for the names of folders, in lowercase.
+        files: Globs for the names of files, in lowercase.
+        is_routine: Whether nearly every disk has them, so that they are not worth a warning.
+    """
+
+    kind: str
+    folders: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    is_routine: bool = False
+
+    def matches(self, name: str, *, is_folder: bool) -> bool:
+        regex = self._folder_regex if is_folder else self._file_regex
+        return bool(name) and regex.fullmatch(name.lower()) is not None
+
+    @cached_property
+    def _folder_regex(self) -> re.Pattern[str]:
+        return re.compile("|".join(map(translate, self.folders)))
+
+    @cached_property
+    def _file_regex(self) -> re.Pattern[str]:
+        return re.compile("|".join(map(translate, self.files)))
+
+
+RECYCLE_BINS = SkipRule(
+    "recycle bins",
+    folders=(
+        *("$recycle.bin", "recycler"),  # Windows
+        *(".trash", ".trashes", ".trash-*", "network trash folder"),  # macOS and Linux
+        *("#recycle", "@recycle", ".recycle"),  # Synology, QNAP and Samba
+    ),
+)
+SNAPSHOTS = SkipRule(
+    "snapshots and recovered files",
+    folders=("#snapshot", "@recently-snapshot", "~snapshot", "system volume information", "lost+found", "found.00?"),
+)
+SYSTEM_DATA = SkipRule(
+    "NAS and system folders",
+    folders=(*SYSTEM_FOLDERS, "@tmp", "@sharebin", "@synologydrive*", "@transcode", "@__thumb", "temporary items"),
+    is_routine=True,
+)
+EDITOR_CACHES = SkipRule(
+    "editors' caches",
+    folders=(
+        *("render files", "transcoded media", "analysis files", "__trash", "*.fcpcache"),  # Final Cut Pro and iMovie
+        *("final cut optimized media", "final cut proxy media"),
+        *("adobe premiere pro * previews", "adobe premiere pro preview files", "*.prv", "media cache*"),
+        *("cacheclip", "optimizedmedia", "proxymedia"),  # DaVinci Resolve
+        *("avid mediafiles", "omfi mediafiles"),
+    ),
+)
+DOWNLOADS = SkipRule(
+    "unfinished downloads",
+    folders=("*.download",),  # Safari
+    files=(
+        *("*.crdownload", "*.download", "*.opdownload", "*.part", "*.partial"),  # browsers; `.part` is used by many
+        *("*.part-frag*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
+        *("*.!qb", "*.!ut", "*.!bt", "*.bc!"),  # torrent clients
+        *("*.!sync", "*.filepart", "*.incomplete", "*.tmp"),  # Resilio Sync, WinSCP, the Hub and others
+    ),
+)
+# People name videos like this too, so these are skipped only beside another file of the same download.
+INTERMEDIATES = SkipRule(
+    "yt-dlp's intermediate files",
+    files=("*.temp.*", *(f"*.f[1-9][0-9][0-9].{suffix}" for suffix in ("mp4", "webm", "m4a"))),
+)
+HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
+PROXIES = SkipRule("proxies")  # see PROXY_NAMES
+TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
+PREVIEWS = SkipRule("GIF previews")  # only in archives
+NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
+
+# `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
+DOWNLOAD_NAME = re.compile(
+    r"(?P<title>.+?)(\.(?P<stage>temp|f\d+|f(hls|dash)-[^.]+))?(?P<suffix>\.\w+)"
+    r"(?P<partial>\.(part|part-frag.*|ytdl|aria2))?"
+)
+
+# {the end of a proxy's path: the paths of its original, without the suffix}, in lowercase
+PROXY_NAMES = {
+    r"([^/]+)\.lr[fv]": (r"\1",),  # DJI, and GoPro's older and 360° cameras
+    r"gl(\w{6})\.lrv": (r"gh\1", r"gx\1", r"gs\1"),  # GoPro
+    r"(pro_)?lrv_(\d+_\d+)_\d\d_(\d+)\.\w+": (r"\1vid_\2_00_\3", r"\1vid_\2_10_\3"),  # Insta360
+    r"sub/([^/]+)s0\d\.mp4": (r"clip/\1",),  # Sony
+    r"([^/]+\d)s03\.mp4": (r"\1",),  # the same, copied into one folder
+    r"prox(?:y|ies)/([^/]+?)(?:[_ .-]proxy)?\.\w+": (r"\1", r"video/\1"),  # Blackmagic, Premiere Pro, Panasonic P2
+    r"([^/]+)[_ .-]proxy\.\w+": (r"\1",),
+}
+PROXY_REGEXES = {re.compile(f"(?:^|(?<=/)){proxy}$"): originals for proxy, originals in PROXY_NAMES.items()}
+ORIGINAL_SUFFIXES = (*VIDEO_SUFFIXES, ".360", ".insv", ".osv")  # with 360° video of GoPro, Insta360 and DJI
+MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # spares most files the search above
+
+ORDINARY_SUFFIXES = frozenset(COMMON_VIDEO_SUFFIXES) - set(SHARED_SUFFIXES)
+
+
+def is_ordinary_video(name: str) -> bool:
+    """Return True for a file name like `a.mp4`, which no rule above concerns. Checking that is much faster."""
+    lowercase = name.lower()
+    stem, dot, suffix = lowercase.partition(".")
+    return bool(stem) and dot + suffix in ORDINARY_SUFFIXES and not MAYBE_PROXY.search(lowercase)
+
+
+def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> SkipRule | None:
+    """Return the rule that skips a file or folder by its name, unless one of the parts of a `pattern` asks for it.
+
+    `#recycle/*.mp4` asks for that folder, and `*.part` for those files. `*/*.mp4` asks for neither.
+    """
+    if not is_folder and is_ordinary_video(name):
+        return None
+    rule = next((rule for rule in NAME_RULES if rule.matches(name, is_folder=is_folder)), None)
+    if rule is None:
+        return None
+    for part in pattern:
+        is_specific = bool(part.strip("*?")) and not part.lower().endswith(VIDEO_SUFFIXES)
+        names_it = rule.matches(part, is_folder=is_folder) or (is_folder and is_specific)
+        if names_it and fnmatchcase(name.lower(), part.lower()):
+            return None
+    return rule
+
+
+def find_path_rule(path: PurePath, pattern: Sequence[str] = ()) -> SkipRule | None:
+    """Return the rule that skips a file, or one of its folders, by its name alone."""
+    for folder in path.parent.parts:
+        if rule := find_rule(folder, is_folder=True, pattern=pattern):
+            return rule
+    rule = find_rule(path.name, is_folder=False, pattern=pattern)
+    return None if rule is INTERMEDIATES else rule
+
+
+def _find_intermediates(names: Sequence[str]) -> set[str]:
+    """Return the names in one folder that fit `INTERMEDIATES`, and that another file of the same download confirms."""
+    suspects = {name for name in names if INTERMEDIATES.matches(name, is_folder=False)}
+    if not suspects:
+        return set()
+    downloads = defaultdict[str, dict[str, re.Match[str]]](dict)  # by title, then by name
+    for name in names:
+        match = DOWNLOAD_NAME.fullmatch(name.lower())
+        if match and match["suffix"] in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
+            downloads[match["title"]][name] = match
+    confirmed = set[str]()
+    for files in downloads.values():
+        # `a.f100.mp4` and `a.f200.mp4` are a numbered series: a download would have its audio in .m4a or .webm.
+        if len(files) > 1 and not all(map(_is_numbered_mp4, files.values())):
+            confirmed.update(files)
+    return suspects & confirmed
+
+
+def _is_numbered_mp4(name: re.Match[str]) -> bool:
+    return name["stage"] not in (None, "temp") and name["suffix"] == ".mp4" and not name["partial"]
+
+
+def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
+    """Return the proxies whose originals are among the paths, too."""
+    originals_by_proxy = {path: originals for path in paths if (originals := list(_iter_originals(path)))}
+    if not originals_by_proxy:
+        return set()
+    others = (path for path in paths if path not in originals_by_proxy and path.suffix.lower() in ORIGINAL_SUFFIXES)
+    stems = {os.path.splitext(path.as_posix().lower())[0] for path in others}  # noqa: PTH122
+    return {proxy for proxy, originals in originals_by_proxy.items() if not stems.isdisjoint(originals)}
+
+
+def _iter_originals(proxy: PurePath) -> Iterator[str]:
+    text = proxy.as_posix().lower()
+    if MAYBE_PROXY.search(text):
+        for regex, originals in PROXY_REGEXES.items():
+            if match := regex.search(text):
+                yield from (text[: match.start()] + match.expand(original) for original in originals)
+
+
+class SkippedEntries:
+    """Applies the rules during one scan, and counts what they skip.
+
+    Args:
+        pattern: The parts of the scan's glob. See `find_rule`.
+    """
+
+    def __init__(self, pattern: Sequence[str] = ()) -> None:
+        self._pattern = pattern
+        self._paths = defaultdict[SkipRule, set[PurePath]](set)
+        self._unfinished = set[PurePath]()
+
+    def add_if_skipped(self, path: PurePath, *, is_folder: bool) -> bool:
+        """Return whether a file or folder is skipped by its name."""
+        if not is_folder and is_system_file(path.name):  # even if a pattern asks for hidden files
+            return True
+        rule = find_rule(path.name, is_folder=is_folder, pattern=self._pattern)
+        if rule is INTERMEDIATES:  # `note_names` decides
+            return False
+        if rule is not None and (rule is not HIDDEN or is_folder or path.suffix.lower() in VIDEO_SUFFIXES):
+            self._paths[rule].add(path)
+        return rule is not None
+
+    def add_path_if_skipped(self, path: PurePath) -> bool:
+        """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
+        return self.add_folder_if_skipped(path.parent) or self.add_if_skipped(path, is_folder=False)
+
+    def add_folder_if_skipped(self, folder: PurePath) -> bool:
+        return any(self.add_if_skipped(path, is_folder=True) for path in [*reversed(folder.parents), folder])
+
+    def add(self, rule: SkipRule, paths: Iterable[PurePath]) -> None:
+        self._paths[rule].update(paths)
+
+    def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
+        """Note the files of a folder that mark another one as unfinished."""
+        for name in _find_intermediates(names):
+            if find_rule(name, is_folder=False, pattern=self._pattern):
+                self._unfinished.add(folder / name)
+        for name in names:
+            if name.endswith(".aria2"):  # aria2 writes to the final name, beside this control file
+                self._unfinished.add(folder / name.removesuffix(".aria2"))
+            elif name.endswith(".part") and isinstance(folder, Path):  # Firefox reserves the name with an empty file
+                path = folder / name.removesuffix(".part")
+                if _is_empty(path) and not _is_empty(folder / name):
+                    self._unfinished.add(path)
+
+    def select_footage(self, videos: Sequence[PathT]) -> list[PathT]:
+        """Return the videos without those that are skipped for a file beside them."""
+        footage = []
+        for path in videos:
+            if path in self._unfinished:
+                self._paths[DOWNLOADS].add(path)
+            else:
+                footage.append(path)
+        proxies = find_proxies(footage)
+        self._paths[PROXIES].update(proxies)
+        return [path for path in footage if path not in proxies] if proxies else footage
+
+    def report(self, folder: Location) -> None:
+        """Log one line with the number and an example of each kind."""
+        found = {rule: paths for rule, paths in self._paths.items() if paths}
+        if not found:
+            return
+        kinds = []
+        for rule, paths in sorted(found.items(), key=lambda item: item[0].kind):
+            more = ", …" if len(paths) > 1 else ""
+            kinds.append(f"{rule.kind}: {len(paths)} ({escape_unprintable(min(paths).name)}{more})")
+        level = logging.INFO if all(rule.is_routine for rule in found) else logging.WARNING
+        text = "%s: skipped what is not footage: %s; to read one of them, give its path"
+        log.log(level, text, display_location(folder), ", ".join(kinds))
+
+
+def _is_empty(path: Path) -> bool:
+    try:
+        return path.stat().st_size == 0
+    except OSError:  # usually, there is no such file
+        return False

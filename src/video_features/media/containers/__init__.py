@@ -1,0 +1,1 @@
+"""Reads container files, such as MP4 and Matroska, with FFmpeg."""

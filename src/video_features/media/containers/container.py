@@ -1,0 +1,245 @@
+"""Opens containers (local or remote video and audio files) with PyAV, and converts between ticks and seconds."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from fractions import Fraction
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any
+
+import av
+import av.error
+import av.logging
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
+from ...storage.base import SMALL_BUFFER_BYTES
+from ..archives.packed_video import SubfileUrl
+from ..audio.channel_layouts import detach_custom_layouts
+from ..identification.identity import Identity
+from ..parsers.container_elements import iter_boxes
+from ..source import SourceWarnings
+from ..timeline.segments import MAX_SECONDS
+
+if TYPE_CHECKING:
+    from av.container import InputContainer
+    from av.packet import Packet
+
+log = logging.getLogger(__name__)
+
+# An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If that has an `av_options` method, the
+# method supplies extra arguments for `av.open`.
+AvInput = str | IO[bytes]
+
+MP4, MATROSKA = "mov,mp4,m4a,3gp,3g2,mj2", "matroska,webm"  # FFmpeg's demuxer names
+HEIF_BRANDS = ("avif", "avis", "heic", "heim", "heis", "heix", "hevc", "hevm", "hevs", "hevx", "mif1", "msf1")
+FFMPEG_ERRORS = (av.error.FFmpegError, OSError)
+MICROSECOND = Fraction(1, av.time_base)  # the container-level time base
+HEADER_BYTES = 1 << 16
+ENCRYPTED_MP4_ENTRY = re.compile(rb"stsd.{12}(encv|enca)", re.DOTALL)  # the first sample description of an MP4 file
+BOXES_BEFORE_MOOV = {b"ftyp", b"free", b"skip", b"wide", b"uuid", b"mdat"}
+# For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
+NO_EXTERNAL_ACCESS = {"container_options": {"protocol_whitelist": "data"}}
+
+
+class Container:
+    """An open file in any container format. Raises MediaError if FFmpeg cannot read it.
+
+    `handle` is the PyAV container. Times in seconds are relative to the container's start unless noted otherwise.
+    """
+
+    is_live = False  # True for a pipe, which can neither seek nor be reopened
+
+    def __init__(
+        self, file: AvInput, identity: Identity, warnings: SourceWarnings | None = None, hwaccel: Any = None
+    ) -> None:
+        self.identity = identity
+        self.location = identity.location
+        self.warnings = warnings or SourceWarnings(identity.location)
+        self._file = file
+        _avoid_logging_deadlock()
+        self.handle = self._open(hwaccel)
+        self.custom_layouts = detach_custom_layouts(self.handle)  # {stream index: channel layout}
+
+    @property
+    def format(self) -> str:
+        return self.handle.format.name
+
+    @property
+    def is_local(self) -> bool:
+        return isinstance(self._file, str)
+
+    @property
+    def is_heif(self) -> bool:
+        """True for AVIF and HEIC, the image formats in an MP4 container."""
+        return self.handle.metadata.get("major_brand", "").strip() in HEIF_BRANDS
+
+    @property
+    def clock_start(self) -> Fraction:
+        """The start of the container in seconds on its own clock."""
+        return (self.handle.start_time or 0) * MICROSECOND
+
+    @property
+    def end_seconds(self) -> Fraction | None:
+        return self.handle.duration * MICROSECOND if self.handle.duration else None
+
+    def start_ticks(self, stream: Any) -> int:
+        """Return a stream's timestamp at 0 s. As in FFmpeg's tools, the container's start rounded to a tick."""
+        if not stream.time_base:
+            return 0
+        if self.handle.start_time is None and abs(stream.start_time or 0) * stream.time_base > MAX_SECONDS:
+            return int(stream.start_time)  # an implausible clock, as in a Theora file that was cut
+        start: Fraction = self.clock_start / stream.time_base
+        if stream.start_time is not None and abs(stream.start_time - start) * stream.time_base < MICROSECOND:
+            return int(stream.start_time)  # the container starts with this stream, but stores that less precisely
+        return round(start)
+
+    def to_seconds(self, stream: Any, ticks: int) -> Fraction:
+        return (ticks - self.start_ticks(stream)) * Fraction(stream.time_base or 0)
+
+    def latest_seconds(self, ends: Mapping[Any, int]) -> Fraction:
+        """Return the latest time among `ends` ({stream: ticks}), or 0 if it is empty."""
+        return max((self.to_seconds(stream, ticks) for stream, ticks in ends.items()), default=Fraction(0))
+
+    def close(self) -> None:
+        self.handle.close()
+        if not isinstance(self._file, str):
+            self._file.close()
+
+    def detach_file(self) -> IO[bytes]:
+        """Close the container and return the rewound file, which the caller must close."""
+        self.handle.close()
+        return to_binary_file(self._file)
+
+    @contextmanager
+    def reopen(self, hwaccel: Any = None) -> Iterator[Container]:
+        """Open the file a second time. A remote file is shared, and its position is restored afterward."""
+        borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
+        with borrowed as file:
+            reopened = Container(file, self.identity, self.warnings, hwaccel)
+            try:
+                yield reopened
+            finally:
+                reopened.handle.close()
+
+    @contextmanager
+    def probe(self) -> Iterator[InputContainer]:
+        """Yield a second PyAV container. A read error silently ends the block, since decoding reports it later."""
+        with self.reopen() as reopened, log_and_ignore(FFMPEG_ERRORS, log, "A probe ended early"):
+            yield reopened.handle
+
+    def read_first_bytes(self, size: int) -> bytes:
+        return read_first_bytes(self._file, size)
+
+    def open_binary(self) -> AbstractContextManager[IO[bytes]]:
+        """Open the file's bytes from the start, without disturbing FFmpeg's position in it."""
+        return _borrow_binary_file(self._file)
+
+    def _open(self, hwaccel: Any) -> InputContainer:
+        options: Any = {} if isinstance(self._file, str) else NO_EXTERNAL_ACCESS
+        if hasattr(self._file, "av_options"):
+            options = self._file.av_options()
+        file = str(self._file) if isinstance(self._file, str) else self._file  # PyAV takes no subclass of str
+        try:
+            return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
+        except (*FFMPEG_ERRORS, ValueError) as error:
+            if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
+                raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error
+            with self.open_binary() as file:
+                if _lacks_moov(file):
+                    raise MediaError(
+                        f"{self.location}: incomplete: the index at its end (moov) is missing",
+                        hints=["download or copy the file again"],
+                    ) from error
+            raise MediaError(
+                f"{self.location}: not a video or audio file that FFmpeg can read ({ffmpeg_error_text(error)})"
+            ) from error
+
+
+def _lacks_moov(file: IO[bytes]) -> bool:
+    """Return True for an MP4 file without its index, which many programs write last."""
+    has_boxes = False
+    for box in iter_boxes(file):
+        if box.name not in BOXES_BEFORE_MOOV:
+            return False
+        has_boxes = True
+    return has_boxes
+
+
+def to_binary_file(file: AvInput) -> IO[bytes]:
+    """Open a path, or rewind a file that is already open."""
+    if isinstance(file, SubfileUrl):
+        return file.file.open()
+    if isinstance(file, str):
+        return Path(file.removeprefix("file:")).open("rb", buffering=SMALL_BUFFER_BYTES)
+    file.seek(0)
+    return file
+
+
+@contextmanager
+def _borrow_binary_file(file: AvInput) -> Iterator[IO[bytes]]:
+    """Like `to_binary_file`, but afterward close the path or restore the open file's position."""
+    position = None if isinstance(file, str) else file.tell()
+    binary = to_binary_file(file)
+    try:
+        yield binary
+    finally:
+        if position is None:
+            binary.close()
+        else:
+            binary.seek(position)
+
+
+@contextmanager
+def close_on_error(file: IO[bytes]) -> Iterator[IO[bytes]]:
+    """Close a file if the block raises, before a new source has taken ownership of it."""
+    try:
+        yield file
+    except BaseException:
+        file.close()
+        raise
+
+
+def read_first_bytes(file: AvInput, size: int) -> bytes:
+    with _borrow_binary_file(file) as binary:
+        return binary.read(size)
+
+
+def iter_packets(container: InputContainer, *streams: Any, ends: dict[Any, int] | None = None) -> Iterator[Packet[Any]]:
+    """Yield the packets of these streams (default: all), except for streams that FFmpeg discovers mid-file.
+
+    If given, `ends` is updated with the end of each stream's latest packet, in ticks.
+    """
+    with suppress(IndexError):  # PyAV raises it when it flushes a late stream, after all others
+        for packet in container.demux(*streams):
+            if ends is not None and packet.pts is not None:
+                end = packet.pts + (packet.duration or 0)
+                ends[packet.stream] = max(ends.get(packet.stream, end), end)
+            yield packet
+
+
+def decoding_error(location: str, decoded_until: Fraction | None, error: Exception) -> MediaError:
+    return MediaError(
+        f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)})",
+        hints=["is the file damaged or truncated?"],
+    )
+
+
+def ffmpeg_error_text(error: Exception) -> str:
+    # Some decoders return codes that have no text, or EPERM, whose text ("Operation not permitted") is misleading.
+    if isinstance(error, av.error.UndefinedError) or getattr(error, "errno", None) == errno.EPERM:
+        return "FFmpeg rejected the data"
+    return getattr(error, "strerror", None) or str(error)
+
+
+def _avoid_logging_deadlock() -> None:
+    """Turn off the logging of PyAV 17, the last for Python 3.10. Importing an older torchvision turns it on.
+
+    That version frees a decoder while it holds the GIL, and so waits forever for a thread that is logging an error.
+    """
+    if av.__version__.startswith("17.") and av.logging.get_level() is not None:
+        av.logging.set_level(None)

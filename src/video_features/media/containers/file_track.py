@@ -1,0 +1,321 @@
+"""The base class of a file's audio and video tracks: decodes packets and checks that no data is missing."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import cached_property
+from itertools import chain
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+
+import av.error
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
+from ..checks.encryption import EncryptionGuard
+from ..checks.truncation import can_prove_truncation, is_truncated
+from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, Track, TrackMetadata
+from .container import FFMPEG_ERRORS, MP4, Container, decoding_error, ffmpeg_error_text, iter_packets
+
+if TYPE_CHECKING:
+    from av.packet import Packet
+    from typing_extensions import Self
+
+log = logging.getLogger(__name__)
+
+S = TypeVar("S")
+TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
+
+# Without proof that bytes are missing, a stream may end this many seconds before its declared end.
+MAX_MISSING_SECONDS = 1
+# This much may be undecodable at either end of a stream, because recordings are cut mid-packet.
+MAX_LOST_SECONDS = Fraction(1, 4)
+END_ROUNDING_SECONDS = Fraction(1, 40)  # an intact stream may end this early: less than a frame, or one AAC packet
+MAX_INDEX_MISMATCH_SAMPLES = 2  # an MP4 index that is this close to the header confirms it
+BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal in these, so that much is tolerated anywhere
+
+
+@dataclass(frozen=True)
+class IndexSummary:
+    """A stream as the file's index describes it."""
+
+    count: int  # displayed samples
+    ticks: int  # their total duration
+    is_edited: bool  # an edit list hides more than the encoder delay, at the start or in the middle
+
+
+class FileTrack(Generic[S]):
+    """One pass over a PyAV stream. Implements `Track`. Raises MediaError if FFmpeg has no decoder for the stream.
+
+    Undecodable data at the very start or end of the stream is skipped with a warning.
+    """
+
+    kind: ClassVar[str]  # "video" or "audio", for messages
+    sample_noun: ClassVar[str]  # "frame" or "sample", for messages
+
+    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+        if stream.codec_context is None:
+            raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
+        if not stream.codec_context.is_open:  # another track may have decoded the stream
+            stream.thread_type = "SLICE" if container.is_live else "AUTO"  # each frame thread delays by a frame
+        self.container = container
+        self.stream = stream
+        self.options = options
+        self.decoded_until: Fraction | None = None  # seconds; None before the first sample
+        self._start_ticks = container.start_ticks(stream)
+        self._error: Exception | None = None  # the first error after the last decoded sample
+        self._failed_pts: int | None = None  # of the packet that caused it
+        self._last_tick = self._start_ticks  # the end of the packets so far
+        self._last_packet: Packet[Any] | None = None
+        self._read_failed = False  # the file could not be read to its end
+        self._has_timestamps = True  # False if the file has none and FFmpeg generates them
+
+    @property
+    def start_seconds(self) -> Fraction:
+        start = self.stream.start_time
+        # If the container has no start, the stream's start is FFmpeg's guess. In Matroska with B-frames, that guess is
+        # a few frames late, which can be many seconds in a slideshow.
+        return Fraction(0) if start is None or self.container.handle.start_time is None else self._to_seconds(start)
+
+    @property
+    def end_seconds(self) -> Fraction | None:
+        return self.declared_end() or self.container.end_seconds
+
+    @property
+    def is_end_estimated(self) -> bool:
+        """True if the end is only FFmpeg's estimate, so that ending earlier does not count as truncation."""
+        return False
+
+    @property
+    def is_length_stated(self) -> bool:
+        raise NotImplementedError
+
+    def describe(self) -> TrackMetadata:
+        raise NotImplementedError
+
+    def declared_end(self) -> Fraction | None:
+        """Return the end of the stream in seconds according to the file's header, if it declares one."""
+        stream = self.stream
+        if self.container.format == "avi" and stream.frames:  # FFmpeg estimates the duration of a cut AVI file
+            return Fraction(stream.frames * stream.time_base)
+        ticks = stream.duration if self.index_summary is None else self.index_summary.ticks
+        if ticks and ticks > 0 and stream.time_base:
+            return self.start_seconds + Fraction(ticks * stream.time_base)
+        try:  # Matroska: a tag with the end on the container's clock, such as 00:00:05.312000000
+            hours, minutes, seconds = stream.metadata.get("DURATION", "").split(":")
+            return int(hours) * 3600 + int(minutes) * 60 + Fraction(seconds) - self.container.clock_start
+        except ValueError:
+            return None
+
+    @cached_property
+    def index_summary(self) -> IndexSummary | None:
+        """The summary of an MP4 index if it differs from the header by more than two samples, else None.
+
+        The header of a fragmented file may cover only the first fragment, an edit list may hide samples, and some
+        muxers write the duration in the wrong time base.
+        """
+        stream = self.stream
+        entries: Any = stream.index_entries
+        if self.container.format != MP4 or len(entries) < 2:
+            return None
+        step = Fraction(entries[-1].timestamp - entries[0].timestamp, len(entries) - 1)
+        ticks = entries[-1].timestamp - entries[0].timestamp + step
+        if not stream.frames and ticks + step / 2 < (stream.duration or 0):
+            return None  # the index of a fragmented file (DASH) that grows as the fragments are read
+        if len(entries) == stream.frames and abs(ticks - (stream.duration or 0)) <= MAX_INDEX_MISMATCH_SAMPLES * step:
+            return None
+        visible = [k for k, entry in enumerate(entries) if not entry.is_discard]
+        if not visible:
+            return None
+        ticks = entries[visible[-1]].timestamp - entries[visible[0]].timestamp + step
+        hides_middle = len(visible) <= visible[-1] - visible[0]
+        hides_start = visible[0] * step * stream.time_base > MAX_LOST_SECONDS
+        return IndexSummary(len(visible), round(ticks), is_edited=hides_middle or hides_start)
+
+    @contextmanager
+    def reopen(self) -> Iterator[Self]:
+        """Open the same stream at the beginning of the file, independently of this track."""
+        with self.container.reopen() as reopened:
+            yield type(self)(reopened, reopened.handle.streams[self.stream.index], self.options)
+
+    def decode(self, packet: Packet[Any]) -> Iterator[S]:
+        """Yield the samples that a packet completes. Raises MediaError if it is encrypted or too much data was lost."""
+        if packet.size:
+            self._last_packet = packet
+            if packet.pts is not None and self._has_timestamps:
+                self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
+        if self.encryption_guard.spans or packet.has_sidedata("encryption_info"):
+            yield from self._raise_if_encrypted(packet)
+        try:
+            for decoded in self._decode_packet(packet):
+                if self._error is not None:
+                    self._check_loss(decoded.pts)
+                yield from self._to_samples(decoded)
+        except FFMPEG_ERRORS as error:
+            if self._error is None:
+                self._error = error
+                self._failed_pts = packet.pts
+
+    def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
+        yield from self.decoder.decode(packet)
+
+    def _raise_if_encrypted(self, packet: Packet[Any]) -> Iterator[S]:
+        """If the packet is encrypted, yield the samples before it and raise MediaError."""
+        reason = self.encryption_guard.error_message(packet)
+        if reason is not None:
+            error = MediaError(reason)
+            yield from self.flush_after_error(error)
+            yield from self._flush()
+            raise error
+
+    def flush_after_error(self, error: Exception) -> Iterator[S]:
+        """Drain the decoder after a read error. `finish` later decides whether to raise or tolerate the error."""
+        with log_and_ignore(FFMPEG_ERRORS, log, "The decoder cannot be drained"):
+            for decoded in self.decoder.decode(None):
+                yield from self._to_samples(decoded)
+        self._error = self._error or error
+        self._read_failed = True
+
+    def cancel(self) -> None:
+        """Called instead of `finish` when the caller stops reading early."""
+
+    def finish(self, file_end: Fraction) -> Iterator[S]:
+        """Yield the remaining samples. Raises MediaError if nothing was decoded or the stream ends too early.
+
+        `file_end` is the end of the last packet of any stream, in seconds.
+        """
+        yield from self._flush()
+        location = self.container.location
+        declared = self.declared_end()
+        end = self.decoded_until
+        if self._error is not None:
+            # An estimated end may include trailing data that is not audio, so tolerate more.
+            tolerance = MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
+            if end is None or self._is_data_missing(max(self._packets_end, declared or 0), end, tolerance):
+                raise decoding_error(location, end, self._error)
+            self._warn_skipped(f"from {float(end):.2f} s on")
+        if end is None:
+            raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
+        if declared is None:  # use the end of the container, which any of its streams may reach
+            declared = self.container.end_seconds
+            end = max(end, file_end)
+        if declared is None or self.is_end_estimated or end + END_ROUNDING_SECONDS >= declared:
+            return
+        if end + MAX_LOST_SECONDS >= declared:
+            if self.lacks_bytes():  # a fragmented file declares only the fragments that it has, so more may be lost
+                self.container.warnings.add(f"the file is truncated: the {self.kind} ends at {float(end):.2f} s")
+            return
+        ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
+        if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
+            raise MediaError(f"{location}: truncated: it {ends_early}")
+        self.container.warnings.add(f"the {self.kind} {ends_early}")
+
+    def lacks_bytes(self) -> bool:
+        """Return whether the structure of the file proves that its end is missing."""
+        return can_prove_truncation(self.container) and is_truncated(self.container, self._last_packet)
+
+    def _is_data_missing(self, declared: Fraction | int, end: Fraction, tolerance: Fraction | int) -> bool:
+        """Return whether more than `tolerance` seconds are really missing. The header alone is not trusted."""
+        if end + tolerance >= declared:
+            return False
+        if self._error is not None and not self._has_timestamps:  # garbage data yields no packets to compare with
+            return True
+        has_undecoded_packets = end + tolerance < self._packets_end
+        return has_undecoded_packets or self._read_failed or is_truncated(self.container, self._last_packet)
+
+    def _check_loss(self, ticks: int | None) -> None:
+        """Raise MediaError if the loss before the sample at `ticks` is too long or, outside broadcasts, mid-stream."""
+        assert self._error is not None
+        if ticks is not None and self._failed_pts is not None and ticks < self._failed_pts:
+            return  # decoders delay their output: this sample comes from a packet before the one that failed
+        declared = self.declared_end()
+        start = self.start_seconds if self.decoded_until is None else self.decoded_until
+        end = self._packets_end if ticks is None else self._to_seconds(ticks)
+        is_at_edge = self.decoded_until is None or (declared is not None and start + MAX_LOST_SECONDS >= declared)
+        is_tolerated = is_at_edge or self.container.format in BROADCAST_FORMATS
+        if not is_tolerated or end - start > MAX_LOST_SECONDS:
+            raise decoding_error(self.container.location, self.decoded_until, self._error)
+        self._warn_skipped(f"from {float(start):.2f} s to {float(end):.2f} s")
+
+    def _warn_skipped(self, where: str) -> None:
+        """Warn about an undecodable range and clear the error."""
+        assert self._error is not None
+        text = ffmpeg_error_text(self._error)
+        self.container.warnings.add(f"the {self.kind} {where} cannot be decoded ({text}) and is skipped")
+        self._error = self._failed_pts = None
+
+    @cached_property
+    def decoder(self) -> Any:
+        """PyAV's codec context, or a replacement with the same interface."""
+        return self.stream.codec_context
+
+    @cached_property
+    def encryption_guard(self) -> EncryptionGuard:
+        return EncryptionGuard(self.container, self.stream)
+
+    @property
+    def _packets_end(self) -> Fraction:
+        """The end of the packets that have been read, in seconds, whether or not they could be decoded."""
+        return self.container.to_seconds(self.stream, self._last_tick)
+
+    def _to_seconds(self, ticks: int) -> Fraction:
+        return (ticks - self._start_ticks) * self._time_base
+
+    @cached_property
+    def _time_base(self) -> Fraction:
+        return Fraction(self.stream.time_base or 0)
+
+    def _to_samples(self, decoded: Any) -> Iterator[S]:
+        """Yield the samples that become complete with one of PyAV's decoded frames."""
+        raise NotImplementedError
+
+    def _flush(self) -> Iterator[S]:
+        """Yield the samples that `_to_samples` has held back."""
+        return iter(())
+
+
+def decode_tracks(container: Container, tracks: Collection[Track], active: Collection[FileTrack[Any]]) -> TrackSamples:
+    """Decode the `active` tracks, each of a different stream, in one pass from the container's current position.
+
+    A track stops when the caller removes it from `tracks`. Raises MediaError if the container cannot be read.
+    """
+    reading = {track.stream: track for track in active}
+    ends: dict[Any, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
+    read_error: Exception | None = None
+    try:
+        # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
+        for packet in iter_packets(container.handle, ends=ends):
+            track = reading.get(packet.stream)
+            if track is not None:
+                try:
+                    for sample in track.decode(packet):
+                        yield track, sample
+                        del sample  # free a large frame before the next one is decoded
+                except MediaError as error:
+                    del reading[packet.stream]
+                    yield track, error
+            for stream, track in list(reading.items()):
+                if track not in tracks:
+                    reading.pop(stream).cancel()
+            if not reading:
+                return
+    except av.error.InvalidDataError as error:  # for example, a truncated file
+        read_error = error
+    except FFMPEG_ERRORS as error:
+        raise decoding_error(container.location, container.latest_seconds(ends), error) from error
+    for track in reading.values():
+        held = () if read_error is None else track.flush_after_error(read_error)
+        try:
+            for sample in chain(held, track.finish(container.latest_seconds(ends))):
+                yield track, sample
+                del sample
+        except MediaError as error:
+            yield track, error
+
+
+def decode_track(track: FileTrack[Any]) -> Iterator[Any]:
+    """Yield every sample of one track from the container's current position, then a MediaError if decoding fails."""
+    return (sample for _, sample in decode_tracks(track.container, [track], [track]))

@@ -1,0 +1,172 @@
+"""The FFmpeg-based source: selects a file's streams and plans the decoding passes over it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import closing
+from dataclasses import replace
+from typing import Any
+
+from ...errors import MediaError
+from ..audio.audio_track import AudioFileTrack
+from ..checks.damage import DamagedFrameHandler
+from ..identification.identity import Identity
+from ..seeking.packet_index import read_frame_times
+from ..seeking.seek import decode_from
+from ..seeking.sparse_decoding import decode_sparsely
+from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, FramePredicate, ReadOptions, SourceWarnings, Track
+from ..timeline.segments import Segment
+from ..timeline.timestamps import FrameTimes
+from ..video.video_track import DeinterlacedTrack, VideoFileTrack
+from .container import AvInput, Container
+from .file_track import FileTrack, TrackSamples, decode_track, decode_tracks
+from .stream_selection import select_audio_stream, select_video_stream
+
+
+class MediaFile:
+    """A file in any format that FFmpeg reads. Implements `MediaSource`."""
+
+    container_class = Container
+
+    def __init__(
+        self, file: AvInput, identity: Identity, segment: Segment | None = None, warnings: SourceWarnings | None = None
+    ) -> None:
+        self.identity = identity
+        self.segment = segment
+        self.location = identity.location
+        self.container = self.container_class(file, identity, warnings)
+        self.warnings = self.container.warnings
+        # Streams by selector and tracks by stream index, so that equal options share a track and its decoding.
+        self._video_streams: dict[str | None, Any] = {}
+        self._audio_streams: dict[str | None, Any] = {}
+        self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
+        self._audio_tracks: dict[int, AudioFileTrack] = {}
+        self._has_been_read = False
+
+    def __enter__(self) -> MediaFile:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.container.close()
+
+    @property
+    def video(self) -> VideoFileTrack:
+        return self.frame_track(DEFAULT_READ_OPTIONS)
+
+    @property
+    def audio(self) -> AudioFileTrack:
+        return self.sound_track(DEFAULT_READ_OPTIONS)
+
+    def frame_track(self, options: ReadOptions) -> VideoFileTrack:
+        selector = options.video_stream
+        conversion = replace(options, video_stream=None, audio_stream=None)
+        if selector not in self._video_streams:
+            self._video_streams[selector] = select_video_stream(self.container, selector)
+        stream = self._video_streams[selector]
+        key = stream.index, conversion
+        if key not in self._video_tracks:
+            track_class = DeinterlacedTrack if options.deinterlace else VideoFileTrack
+            self._video_tracks[key] = track_class(self.container, stream, conversion)
+        return self._video_tracks[key]
+
+    def sound_track(self, options: ReadOptions) -> AudioFileTrack:
+        selector = options.audio_stream
+        if selector not in self._audio_streams:
+            self._audio_streams[selector] = select_audio_stream(self.container, selector)
+        stream = self._audio_streams[selector]
+        if stream.index not in self._audio_tracks:
+            self._audio_tracks[stream.index] = AudioFileTrack(self.container, stream)
+        return self._audio_tracks[stream.index]
+
+    def read_frame_times(self, options: ReadOptions) -> FrameTimes:
+        return read_frame_times(self.frame_track(options))
+
+    def samples(
+        self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
+    ) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
+        # Two cases need a handler from the start: damaged=drop must hold back each frame, and a GPU decoder may hand
+        # over to the CPU. Other tracks get one at their first damaged frame.
+        handlers = {
+            track: DamagedFrameHandler(track, self.segment)
+            for track in tracks
+            if isinstance(track, VideoFileTrack) and (track.options.damaged == "drop" or track.options.gpu is not None)
+        }
+        try:
+            for samples in self._passes(tracks, wants, in_step=in_step):
+                for track, sample in samples:
+                    if isinstance(sample, Frame) and sample.is_damaged and isinstance(track, VideoFileTrack):
+                        handlers.setdefault(track, DamagedFrameHandler(track, self.segment))
+                    if track in handlers and not isinstance(sample, AudioChunk):
+                        yield from _while_requested(track, tracks, handlers[track].push(sample))
+                    elif track in tracks:
+                        yield track, sample
+                    del sample  # free a large frame before the next one is decoded
+            for track, handler in handlers.items():
+                yield from _while_requested(track, tracks, handler.finish())
+        finally:
+            for handler in handlers.values():
+                handler.close()
+
+    def _passes(
+        self, tracks: Collection[Track], wants: FramePredicate | None, *, in_step: bool
+    ) -> Iterator[TrackSamples]:
+        """Yield the passes over the file: seeking passes, one shared pass, then one for each remaining track."""
+        pending = [track for track in tracks if isinstance(track, FileTrack)]
+        if not in_step and not self.container.is_live:
+            for track in pending.copy():
+                yield self._read_with_seeking(track, tracks, wants, pending)
+        # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.
+        shared: dict[Any, FileTrack[Any]] = {}  # {stream: track}
+        if not self._has_been_read:
+            for track in pending:
+                shared.setdefault(track.stream, track)
+        if shared:
+            self._has_been_read = True
+            yield decode_tracks(self.container, tracks, shared.values())
+        for track in pending:
+            if track in tracks and shared.get(track.stream) is not track:
+                with track.reopen() as reopened:
+                    yield _while_requested(track, tracks, decode_track(reopened))
+
+    def _read_with_seeking(
+        self,
+        track: FileTrack[Any],
+        tracks: Collection[Track],
+        wants: FramePredicate | None,
+        pending: list[FileTrack[Any]],
+    ) -> TrackSamples:
+        """Yield only the wanted frames, or those from the segment's start on, and remove the track from `pending`.
+
+        Yields nothing if the entire video must be decoded. Audio never seeks: its decoder state, resampling and gap
+        filling depend on everything before, so it is read from the beginning in a pass that decodes no frames.
+        """
+        if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
+            return
+        damaged = track.options.damaged  # "drop" and "fail" must see every frame
+        readers = []
+        if wants is not None and damaged == "keep":
+            readers.append(decode_sparsely(track, self.segment, wants))
+        if self.segment is not None and self.segment.start:
+            readers.append(decode_from(track, self.segment.start))
+        for reader in readers:
+            with closing(reader):
+                for frame in reader:
+                    if track in pending:  # this is the first frame; a reader that cannot be exact yields nothing
+                        if damaged == "drop" and isinstance(frame, Frame) and frame.is_damaged:
+                            break  # the previous frame is needed to replace it
+                        pending.remove(track)
+                    yield track, frame
+                    if track not in tracks:
+                        return
+            if track not in pending:
+                return
+
+
+def _while_requested(track: Track, tracks: Collection[Track], samples: Iterator[Any]) -> TrackSamples:
+    """Yield (track, sample) until the caller removes the track from `tracks`."""
+    while track in tracks:
+        sample = next(samples, None)
+        if sample is None:
+            return
+        yield track, sample
+        del sample  # free a large frame before the next one is decoded

@@ -1,0 +1,188 @@
+"""Selects the stream to read: the one that the user specifies, or the one that the ffmpeg command would select."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Any
+
+from av.stream import Disposition
+
+from ...errors import MediaError, NotApplicableError, pluralize
+from ...messages import Hint, Message, Setting
+from ..checks.encryption import detect_encryption, encryption_message
+from .container import Container, iter_packets
+
+COVER_ART = Disposition.attached_pic | Disposition.timed_thumbnails
+WEBP_ANIMATION_FLAG = 2  # in the VP8X chunk
+# The ffmpeg command ranks the default stream as if it had this many more pixels, and prefers streams that start within
+# the seconds and bytes that it probes.
+DEFAULT_STREAM_BONUS_PIXELS = 5_000_000
+PROBED_SECONDS = 5
+PROBED_BYTES = 5_000_000
+
+
+def select_video_stream(container: Container, selector: str | None) -> Any:
+    """Return the video stream with the index or language `selector`. Raises MediaError if it is missing or encrypted.
+
+    Without a selector, follow ffmpeg: the default stream unless another is much larger; among several or no defaults,
+    the largest, then the first. Cover art is never selected. Unlike in ffmpeg, single images and encrypted streams
+    rank last, and the default stream is selected even if it starts late in the file.
+    """
+    streams = list(container.handle.streams.video)
+    # Dependent streams are the tiles of an image, or enhancement layers.
+    candidates = [stream for stream in streams if not stream.disposition & (COVER_ART | Disposition.dependent)]
+    matches = _match_streams(container, "video", streams, candidates, selector)
+    defaults = {stream.index for stream in matches if _is_default(stream)}
+    preferred = defaults if len(defaults) == 1 else set()  # some muxers flag every stream
+    early: set[int] = set()
+    stills: set[int] = set()
+    if len(matches) > 1:
+        early, stills = _probe_streams(container, matches, preferred)
+
+    def rank(stream: Any) -> tuple[bool, bool, bool, int]:
+        weight = _pixel_count(stream) + (DEFAULT_STREAM_BONUS_PIXELS if _is_default(stream) else 0)
+        return stream.codec_context is not None, stream.index not in stills, stream.index in early | preferred, weight
+
+    return _select_best(container, "video", matches, rank, stills)
+
+
+def select_audio_stream(container: Container, selector: str | None) -> Any:
+    """Like `select_video_stream`. Without a selector: the default stream, then the most channels, then the first."""
+
+    def rank(stream: Any) -> tuple[bool, bool, int]:
+        return stream.codec_context is not None, _is_default(stream), _channel_count(stream)
+
+    streams = list(container.handle.streams.audio)
+    matches = _match_streams(container, "audio", streams, streams, selector)
+    return _select_best(container, "audio", matches, rank)
+
+
+def needs_pillow(container: Container) -> bool:
+    """Return True for images that FFmpeg cannot decode completely: animated WebP, and tiled AVIF or HEIC."""
+    if container.format == "webp_pipe":
+        head = container.read_first_bytes(21)  # up to the flags of the first chunk
+        return head[12:16] == b"VP8X" and len(head) == 21 and bool(head[20] & WEBP_ANIMATION_FLAG)
+    streams = container.handle.streams.video
+    return container.is_heif and any(stream.disposition & Disposition.dependent for stream in streams)
+
+
+def _match_streams(
+    container: Container, kind: str, streams: list[Any], candidates: list[Any], selector: str | None
+) -> list[Any]:
+    """Return the streams that a selector matches. An index can match any of `streams`, not only the `candidates`."""
+    if selector is None:
+        if not candidates:
+            available = ", ".join(_describe_codec(stream) for stream in container.handle.streams)
+            others = f"only {available}" if available else "nor any other"
+            raise NotApplicableError(f"{container.location}: no {kind} stream in it, {others}")
+        return candidates
+    if selector.isdecimal():
+        matches = [stream for stream in streams if stream.index == int(selector)]
+    else:
+        matches = [stream for stream in candidates if selector.casefold() in _languages(stream)]
+    if not matches:
+        available = ", ".join(f"{stream.type} stream {_describe_stream(stream)}" for stream in container.handle.streams)
+        raise MediaError(
+            Message("{}: no {} stream matches {}", container.location, kind, Setting(f"{kind}_stream", selector)),
+            hints=[f"pass the index or language of one of these: {available or 'the file has no streams'}"],
+        )
+    return matches
+
+
+def _select_best(
+    container: Container,
+    kind: str,
+    streams: Sequence[Any],
+    rank: Callable[[Any], tuple[int, ...]],
+    stills: Collection[int] = (),
+) -> Any:
+    """Return the best unencrypted stream, and warn about the others. Raises MediaError if there is none."""
+    schemes = _find_encrypted(container, streams)
+    best = max(streams, key=lambda stream: (stream.index not in schemes, *rank(stream)))
+    if best.index in schemes:
+        raise MediaError(encryption_message(container, best, schemes[best.index]))
+    others = [_describe_stream(stream, stills) for stream in streams if stream is not best]
+    if others and not container.is_heif:  # there, the others are the cover and the alpha channel
+        container.warnings.add(
+            f"using {kind} stream {_describe_stream(best, stills)} of {len(streams)}, not {', '.join(others)}",
+            hints=[Hint("{} selects another", Setting(f"{kind}_stream"))],
+        )
+    return best
+
+
+def _find_encrypted(container: Container, streams: Sequence[Any]) -> dict[int, str]:
+    """Return {index: scheme} for the streams that are encrypted throughout."""
+    if len(streams) == 1 and not container.is_local and streams[0].codec_context is not None:
+        return {}  # avoid extra requests: the packets reveal encryption too
+    detected = {stream.index: detect_encryption(container, stream) for stream in streams}
+    return {index: info.scheme for index, info in detected.items() if info is not None and info.spans is None}
+
+
+def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[int]) -> tuple[set[int], set[int]]:
+    """Return the indices of the streams that start early in the file, and of those with a single frame.
+
+    Streams without a declared frame count are read up to their second frame. A remote file is read beyond its first
+    seconds only for the `preferred` streams.
+    """
+    early: set[int] = set()
+    counts = {stream.index: stream.frames for stream in streams}
+    unknown = {index for index, frames in counts.items() if not frames}
+    awaited = unknown if container.is_local else unknown & preferred
+    start = None
+    size = 0
+    is_early = True
+    with container.probe() as handle:
+        for packet in iter_packets(handle, *(handle.streams[index] for index in counts)):
+            if not packet.size:
+                continue
+            seconds = (packet.dts or 0) * (packet.time_base or 0)
+            size += packet.size
+            if start is None:
+                start = seconds
+            is_early = is_early and seconds - start <= PROBED_SECONDS and size <= PROBED_BYTES
+            if is_early:
+                early.add(packet.stream_index)
+            if packet.stream_index in unknown:
+                counts[packet.stream_index] += 1
+            if not is_early and all(counts[index] > 1 for index in awaited):
+                break
+    return early, {index for index, count in counts.items() if count <= 1}
+
+
+def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
+    """For example, `1 (h264, 640×360, eng)`."""
+    facts = [_describe_codec(stream).removeprefix(f"{stream.type} (").removesuffix(")")]
+    if stream.codec_context is not None and stream.type == "video":
+        facts.append(f"{stream.codec_context.width}×{stream.codec_context.height}")
+    if stream.codec_context is not None and stream.type == "audio":
+        facts.append(pluralize(_channel_count(stream), "channel"))
+    if stream.index in stills:
+        facts.append("a single image")
+    facts += _languages(stream)
+    return f"{stream.index} ({', '.join(facts)})"
+
+
+def _describe_codec(stream: Any) -> str:
+    """For example, `audio (aac)`."""
+    kind = "cover art" if stream.disposition & COVER_ART else stream.type
+    context = stream.codec_context
+    return str(kind) if context is None else f"{kind} ({context.codec.canonical_name})"
+
+
+def _languages(stream: Any) -> list[str]:
+    """Return a stream's language tags, such as `eng`. A transport stream can have several."""
+    tags = stream.metadata.get("language", "").casefold().replace(" ", "")
+    return [language for language in tags.split(",") if language not in ("", "und")]
+
+
+def _is_default(stream: Any) -> bool:
+    return bool(stream.disposition & Disposition.default)
+
+
+def _pixel_count(stream: Any) -> int:
+    context = stream.codec_context
+    return 0 if context is None else int(context.width * context.height)
+
+
+def _channel_count(stream: Any) -> int:
+    return 0 if stream.codec_context is None else int(stream.codec_context.channels)

@@ -1,0 +1,1 @@
+"""Identifies a video and its content without decoding it."""

@@ -1,0 +1,165 @@
+"""`Fingerprint`: identifies the content of a local video, whatever its name, folder and modification time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Protocol
+
+from ...errors import MediaError
+from ...storage.atomic_write import Readable, hash_files
+from ...storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
+from ...storage.paths.locations import describe_stat_error
+from ..sources.image_folders import list_images
+from ..sources.source_paths import is_frame_folder
+from .identity import FileVersion, Identity
+from .sample_digest import hash_samples
+
+SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
+SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
+
+
+class Content(FileFacts, Protocol):
+    """What is known about a video's content: a `Fingerprint`, or the saved metadata. Each value may be unknown."""
+
+    @property
+    def sample_digest(self) -> str | None: ...
+
+    @property
+    def sha256(self) -> str | None: ...
+
+
+def may_be_same_content(saved: Content, current: Content) -> bool:
+    """Return False if the sizes or the samples differ. This reads a few kilobytes at most."""
+    if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
+        return False
+    return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
+
+
+def is_same_content(saved: Content, current: Content) -> bool:
+    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if it must be.
+
+    Only the SHA-256 is proof: files from one archive can share their size, their time and their samples.
+    """
+    if not may_be_same_content(saved, current):
+        return False
+    if saved.sha256 is not None and current.sha256 is not None:
+        return saved.sha256 == current.sha256
+    if isinstance(current, Fingerprint) and current.error is not None:
+        return False
+    return may_have_kept_time(saved, current)
+
+
+def reads_most_of_file(
+    settings: Mapping[str, Any], size_bytes: int | None, seconds_read: float | None, duration: float | None
+) -> bool:
+    """Return whether an extraction reads so much of a file that reading all of it for its SHA-256 adds little.
+
+    Args:
+        settings: The recorded settings of the feature.
+        seconds_read: The total length of the time ranges that are extracted, or None for the entire video.
+    """
+    if (size_bytes or 0) <= SMALL_FILE_BYTES:
+        return True
+    if settings.get("first_clip"):
+        return False
+    if not duration:
+        return seconds_read is None
+    seconds = duration if seconds_read is None else seconds_read
+    frames = settings.get("extraction_total") or seconds * (settings.get("extraction_fps") or 1)
+    return min(seconds, frames * SECONDS_READ_PER_SEEK) >= duration / 2
+
+
+@dataclass
+class Fingerprint:
+    """The digests of a file or an image folder, each computed on first use.
+
+    They are None for a URL, an array and a playlist, and if the source cannot be read or no longer has `identity`.
+
+    Attributes:
+        error: Why a digest of a local source is missing.
+    """
+
+    identity: Identity
+    digests: dict[str, str | None] = field(default_factory=dict, repr=False)
+    error: Exception | None = None
+
+    def __post_init__(self) -> None:
+        packed = self.identity.packed
+        if packed is not None and self.modified_ns is not None and packed.members[0].sha256 is not None:
+            self.digests = {"sample": packed.members[0].sample_digest, "sha256": packed.members[0].sha256}
+
+    @property
+    def size_bytes(self) -> int | None:
+        return self.identity.size_bytes
+
+    @property
+    def modified_ns(self) -> int | None:
+        return self.identity.modified_ns
+
+    @property
+    def sample_digest(self) -> str | None:
+        """A digest of three small blocks. It distinguishes videos, but misses an edit between the blocks."""
+        return self._get_digest("sample", hash_samples)
+
+    @property
+    def sha256(self) -> str | None:
+        """The SHA-256 of the file, as `sha256sum` prints it, or of a folder's images one after another."""
+        return self.compute_sha256()
+
+    @property
+    def known_sha256(self) -> str | None:
+        """`sha256`, if it has been computed."""
+        return self.digests.get("sha256")
+
+    def compute_sha256(self, on_block: Callable[[], object] = lambda: None) -> str | None:
+        """Return `sha256`, and call `on_block` regularly while reading."""
+        if self.sample_digest is None:
+            return None
+        return self._get_digest("sha256", lambda files: hash_files(files, on_block))
+
+    def check_unchanged(self, path: Path) -> None:
+        """Raise MediaError unless what was just read from a path is the file that has `identity`."""
+        location = self.identity.location
+        try:
+            is_same = self.is_same_file(path, self.identity.read_version(path))
+        except OSError as error:
+            cause = describe_stat_error(path, error)
+            raise MediaError(f"{location}: became inaccessible while it was being read ({cause})") from error
+        if not is_same:
+            raise MediaError(f"{location}: changed while it was being read", hints=["run the command again"])
+
+    def is_same_file(self, path: Path, version: FileVersion) -> bool:
+        """Also notice a swap with a file of the same size and time. A new inode number alone does not prove one."""
+        if not is_unchanged(self.identity, version):
+            return False
+        if version.inode == self.identity.inode:
+            return True
+        if version.changed_ns != self.identity.changed_ns:
+            return False
+        sample_digest = self.digests.get("sample")
+        return sample_digest is None or sample_digest == hash_samples(self._list_files(path))
+
+    def _list_files(self, path: Path) -> Sequence[Readable]:
+        if self.identity.packed is not None:
+            return self.identity.packed.list_files()
+        return list_images(path, str(path)).paths if is_frame_folder(path) else [path]
+
+    def _get_digest(self, name: str, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
+        if name not in self.digests:
+            self.digests[name] = self._compute_digest(compute)
+        return self.digests[name]
+
+    def _compute_digest(self, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
+        """Apply `compute` to the source's files. Returns None if they are unreadable or have changed."""
+        if self.identity.modified_ns is None:  # not a local file
+            return None
+        path = Path(self.identity.address)
+        try:
+            digest = compute(self._list_files(path))
+            self.check_unchanged(path)
+        except (OSError, MediaError) as error:
+            self.error = error
+            return None
+        return digest

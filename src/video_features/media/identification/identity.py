@@ -1,0 +1,273 @@
+"""Identifies a source without decoding it: its output name, and the size and time that reveal a change."""
+
+from __future__ import annotations
+
+import logging
+import os
+import stat
+import urllib.parse
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from functools import partial
+from os import PathLike
+from pathlib import Path, PurePosixPath
+from typing import IO, Any, NamedTuple, Protocol, TypedDict
+
+import numpy as np
+import numpy.typing as npt
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
+from ...storage.base import SMALL_BUFFER_BYTES
+from ...storage.paths.locations import (
+    EMPTY_PATH_MESSAGE,
+    LIVE_STREAM_MESSAGE,
+    NOT_UTF8,
+    WRONG_ENCODING_MESSAGE,
+    describe_special_file,
+    describe_stat_error,
+    display_location,
+    is_http_url,
+    is_live_stream,
+    is_redacted,
+    is_remote,
+    local_address,
+    to_local_path,
+)
+from ...storage.paths.member_paths import MemberPath, join_member_path, split_member_path, strip_archive_suffix
+from ..archives.archive import open_archive
+from ..archives.packed_video import PackedVideo
+from ..formats.npy import NPY_SUFFIX
+from ..parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
+from ..sources.image_folders import is_series_path, list_images
+from ..sources.memory_frames import FrameIterator, check_frame_array, hash_frames
+from ..sources.memory_sources import MemoryVideo
+from ..sources.remote_files import get_remote_size, open_remote
+from ..sources.source_paths import stat_source
+
+log = logging.getLogger(__name__)
+
+
+class PilImage(Protocol):
+    def getbands(self) -> tuple[str, ...]: ...
+
+
+class SupportsArray(Protocol):
+    def __array__(self) -> npt.NDArray[Any]: ...
+
+
+class FrameDecoder(Protocol):
+    def get_frame_at(self, index: int) -> Any: ...
+
+
+class FileCell(TypedDict):
+    """How `datasets` stores a video."""
+
+    bytes: bytes | None
+    path: str | None
+
+
+Source = str | PathLike[str] | npt.NDArray[np.uint8] | MemoryVideo
+# uint8: a tensor (T, H, W, 3) or (T, 3, H, W), or a list or iterator of frames or PIL images. Or an encoded video.
+Frames = (
+    SupportsArray
+    | PilImage
+    | Sequence[SupportsArray | PilImage]
+    | Iterator[SupportsArray | PilImage]
+    | bytes
+    | IO[bytes]
+    | FileCell
+    | FrameDecoder
+)
+
+
+@dataclass(frozen=True)
+class Identity:
+    """The identity and current version of a source.
+
+    Attributes:
+        name: Name for the outputs: the file name without its suffix, or the name of the folder or array.
+        location: For messages: the path or array name as the user wrote it, or the URL without secrets.
+        address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or the digest
+            of an array.
+        size_bytes: Size of the file, of all images together, or of the array. None if unknown.
+        modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
+        is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
+        inode: Like `changed_ns`, the ctime, a hint that another file of equal size and time has taken the path.
+        packed: For a video in an archive, where its bytes are. It has its own size, and the archive's times.
+    """
+
+    name: str
+    location: str
+    address: str
+    size_bytes: int | None = None
+    modified_ns: int | None = None
+    is_stills: bool = False
+    inode: int | None = field(default=None, compare=False)
+    changed_ns: int | None = field(default=None, compare=False)
+    packed: PackedVideo | None = field(default=None, compare=False, repr=False)
+
+    def read_version(self, path: Path) -> FileVersion:
+        """Return the version that is at this source's path now. Raises OSError or MediaError."""
+        if self.packed is None:
+            return read_version(path)
+        status = stat_source(path)
+        archive = self.packed.archive
+        has_kept_size = status.st_size == archive.size_bytes or any(
+            status.st_size == part.size for part in archive.parts
+        )
+        size = self.packed.size_bytes if has_kept_size else 0  # or it is unknown
+        return FileVersion(size, self.packed.get_modified_ns(status.st_mtime_ns), status.st_ino, status.st_ctime_ns)
+
+    def with_version(self, version: FileVersion) -> Identity:
+        return replace(self, **version._asdict())
+
+
+class FileVersion(NamedTuple):
+    size_bytes: int
+    modified_ns: int
+    inode: int
+    changed_ns: int
+
+
+def read_version(path: Path, location: str = "") -> FileVersion:
+    """Return the version of a file or an image folder, as it is now. Raises OSError or MediaError."""
+    status = stat_source(path)
+    if not stat.S_ISDIR(status.st_mode):
+        return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
+    images = [image.stat() for image in list_images(path, location or str(path)).paths]
+    size = sum(image.st_size for image in images)
+    return FileVersion(size, max(image.st_mtime_ns for image in images), status.st_ino, status.st_ctime_ns)
+
+
+def identify(
+    source: Source, *, array_name: str = "array", get_address: Callable[[str], str] = local_address
+) -> Identity:
+    """Return the identity of anything that `open_source` accepts.
+
+    An array is hashed. A file's content is not read, except for the page list of a TIFF.
+
+    Args:
+        get_address: Returns the `address` of a local file.
+
+    Raises:
+        MediaError: The source does not exist or is of an unsupported type.
+    """
+    if isinstance(source, FrameIterator):
+        source = source.array
+    if isinstance(source, np.ndarray):
+        check_frame_array(source, array_name)
+        digest = hash_frames(source)
+        return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
+    if isinstance(source, MemoryVideo):
+        name = source.name if source.name and array_name == "array" else array_name
+        return Identity(name, name, f"array sha256:{source.compute_sha256()}", source.size_bytes)
+    if not isinstance(source, (str, os.PathLike)):
+        raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}")
+    location = os.fspath(source)
+    if not location.strip():
+        raise MediaError(EMPTY_PATH_MESSAGE)
+    member = split_member_path(location)
+    if member is not None:
+        return _identify_member(location, member, get_address)
+    if is_remote(location):
+        return _identify_remote(location)
+    # Building a Path takes longer than all the rest, so it is done only if it might change the string.
+    folder, name = os.path.split(location)
+    file = location if name.strip(".") and ":" not in folder else str(to_local_path(location))
+    try:
+        status = stat_source(file)
+        if stat.S_ISDIR(status.st_mode):
+            return _identify_folder(Path(file), location)
+        address = get_address(file)
+    except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
+        raise MediaError(f"{location}: {describe_stat_error(Path(file), error)}") from None
+    if not stat.S_ISREG(status.st_mode) and (kind := describe_special_file(status.st_mode)):
+        raise MediaError(f"{location}: expected a file, found {kind}")
+    if status.st_size == 0:
+        raise MediaError(f"{location}: an empty file")
+    name = name if file is location else Path(file).name
+    is_stills = _is_frame_stack(name, lambda: Path(file).open("rb", SMALL_BUFFER_BYTES))  # noqa: SIM115
+    return Identity(
+        get_stem(name),
+        location,
+        address,
+        status.st_size,
+        status.st_mtime_ns,
+        is_stills,
+        status.st_ino,
+        status.st_ctime_ns,
+    )
+
+
+def get_stem(name: str) -> str:
+    """Return `Path(name).stem`."""
+    stem, _, suffix = name.rpartition(".")
+    return stem if stem and suffix else name
+
+
+def _identify_member(location: str, member: MemberPath, get_address: Callable[[str], str]) -> Identity:
+    displayed = display_location(location)
+    try:
+        try:
+            archive = open_archive(member.archive)
+        except MediaError:
+            if not is_remote(location):
+                raise
+            return _identify_remote(location)  # a remote folder may be named `a.zip`
+        if is_remote(location) and member.name and not archive.has(member.name) and not archive.num_listed:
+            with log_and_ignore(MediaError, log, "%s is not a file of its own", displayed):
+                return _identify_remote(location)  # the server has sent the index page of such a folder
+        packed = archive.find_video(member.name, displayed)
+        inode = None if is_remote(location) else stat_source(location).st_ino
+    except (OSError, ValueError) as error:
+        raise MediaError(f"{displayed}: {describe_stat_error(Path(member.archive), error)}") from error
+    if is_remote(location):
+        address = display_location(join_member_path(member.archive, member.name))
+    else:
+        address = str(Path(get_address(member.archive), member.name))
+    path = PurePosixPath(strip_archive_suffix(Path(display_location(member.archive)).name), member.name)
+    name = path.stem
+    if packed.is_frames:
+        name = path.parent.name if is_series_path(member.name) else path.name
+    is_stills = packed.is_frames or _is_frame_stack(path.name, lambda: packed.list_files()[0].open())
+    file = packed.archive
+    modified_ns = None if file.modified_ns is None else packed.get_modified_ns(file.modified_ns)
+    return Identity(name, displayed, address, packed.size_bytes, modified_ns, is_stills, inode, file.changed_ns, packed)
+
+
+def _identify_remote(url: str) -> Identity:
+    if NOT_UTF8.search(url):
+        raise MediaError(f"{url}: {WRONG_ENCODING_MESSAGE}")
+    if is_live_stream(url):
+        raise MediaError(f"{display_location(url)}: {LIVE_STREAM_MESSAGE}")
+    size = None if is_redacted(url) else get_remote_size(url)
+    path = PurePosixPath(url)  # in object storage, `?` and `#` are part of the key
+    address = display_location(url)
+    if is_http_url(url):
+        parts = urllib.parse.urlsplit(url)
+        path = PurePosixPath(urllib.parse.unquote(parts.path))
+        # Drop the query: it may hold a signature, which is secret and changes.
+        address = display_location(parts._replace(query="", fragment="").geturl())
+    is_stills = not is_redacted(url) and _is_frame_stack(path.name, partial(open_remote, url))
+    return Identity(path.stem, display_location(url), address, size, is_stills=is_stills)
+
+
+def _is_frame_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
+    """Return True for a NumPy file or a multi-page TIFF. Only files with a TIFF suffix are opened."""
+    if name.lower().endswith(NPY_SUFFIX):
+        return True
+    if not name.lower().endswith(TIFF_SUFFIXES):
+        return False
+    try:
+        with closing(open_file()) as file:
+            return is_multipage_tiff(file)
+    except OSError:  # reported when the file is read
+        return False
+
+
+def _identify_folder(folder: Path, location: str) -> Identity:
+    address = local_address(folder)
+    name = Path(address).parent.name if is_series_path(folder) else Path(address).name
+    return Identity(name, str(folder), address, is_stills=True).with_version(read_version(folder, location))

@@ -1,0 +1,28 @@
+"""A digest of a few kilobytes, which distinguishes videos and archives without reading them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from itertools import groupby
+
+from ...storage.atomic_write import Readable
+
+SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
+SAMPLE_DIGITS = 16
+PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
+
+
+def hash_samples(files: Sequence[Readable]) -> str | None:
+    """Hash a block each from the start, the middle and the end of the files. Returns None for an HLS playlist."""
+    digest = hashlib.sha256()
+    for path, shares in groupby((0, 0.5, 1), key=lambda share: files[round(share * (len(files) - 1))]):
+        with path.open("rb", buffering=0) as file:
+            size = file.seek(0, 2)
+            for share in shares:
+                file.seek(round(share * max(0, size - SAMPLE_BYTES)))
+                block = file.read(SAMPLE_BYTES)
+                if share == 0 and PLAYLIST_TAG in block:
+                    return None
+                digest.update(block)
+    return digest.hexdigest()[:SAMPLE_DIGITS]

@@ -1,0 +1,123 @@
+"""Sources that are read once, while they arrive, and may have no end: an iterator of frames, and a pipe."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from fractions import Fraction
+from functools import partial
+from typing import IO, TYPE_CHECKING, Any, NoReturn, cast
+
+import numpy as np
+
+from ...errors import MediaError
+from ..containers.container import Container
+from ..containers.media_file import MediaFile
+from ..formats.stills import Stills
+from ..identification.identity import Identity
+from ..source import Frame, FramePredicate, ReadOptions, Track
+from ..timeline.segments import Segment
+from .memory_frames import FrameIterator
+from .memory_sources import Pipe
+
+if TYPE_CHECKING:
+    from av.container import InputContainer
+
+MAX_HEAD_BYTES = 1 << 23  # more than FFmpeg reads to find the streams
+
+
+def open_live_source(
+    source: FrameIterator | Pipe, name: str, fps: float | None, segment: Segment | None
+) -> LiveFrames | LiveFile:
+    identity = Identity(name, name, "live source", is_stills=isinstance(source, FrameIterator))
+    if isinstance(source, FrameIterator):
+        return LiveFrames(source, identity, fps=fps, segment=segment)
+    return LiveFile(cast(IO[bytes], _RecordingReader(source)), identity, segment)
+
+
+def _refuse_second_pass(location: str) -> NoReturn:
+    raise MediaError(
+        f"{location}: a live source is read only once, but this model or one of its settings needs all of it first",
+        hints=["if it has an end, use extractor.extract"],
+    )
+
+
+class LiveFrames(Stills):
+    """The frames of an iterator, at a constant rate."""
+
+    kind = "an iterator of frames"
+    is_length_stated = False
+    is_live = True
+
+    def __init__(
+        self, frames: FrameIterator, identity: Identity, *, fps: float | None, segment: Segment | None
+    ) -> None:
+        super().__init__(0, identity, fps=fps, segment=segment)
+        self._frames = frames
+
+    @property
+    def end_seconds(self) -> Fraction | None:  # type: ignore[override]
+        count = self._frames.count
+        return None if count is None else count / self.fps
+
+    def frame_count(self) -> NoReturn:
+        _refuse_second_pass(self.location)
+
+    def read_frame_times(self, options: ReadOptions) -> NoReturn:
+        _refuse_second_pass(self.location)
+
+    def samples(
+        self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
+    ) -> Iterator[tuple[Track, Frame | MediaError]]:
+        for index, rgb in enumerate(self._frames.iter_copies()):
+            start, end = index / self.fps, (index + 1) / self.fps
+            for track in self._active(tracks):
+                yield track, Frame(start, end, partial(np.asarray, rgb), (rgb.shape[0], rgb.shape[1]))
+            if not self._active(tracks):
+                return
+
+
+class _RecordingReader:
+    """Gives FFmpeg a pipe's bytes as soon as there are any, and keeps the first ones."""
+
+    def __init__(self, pipe: Pipe) -> None:
+        self.head = bytearray()
+        self._pipe = pipe
+
+    def read(self, size: int) -> bytes:
+        data = self._pipe.read_available(size)
+        if len(self.head) < MAX_HEAD_BYTES:
+            self.head += data
+        return data
+
+    def close(self) -> None:
+        """The pipe belongs to the caller."""
+
+
+class _LiveContainer(Container):
+    """Checks of headers and first packets see the bytes that have arrived. Nothing else can be read again."""
+
+    is_live = True
+
+    def open_binary(self) -> AbstractContextManager[IO[bytes]]:
+        return io.BytesIO(cast(_RecordingReader, self._file).head)
+
+    def read_first_bytes(self, size: int) -> bytes:
+        with self.open_binary() as head:
+            return head.read(size)
+
+    @contextmanager
+    def probe(self) -> Iterator[InputContainer]:
+        with self.open_binary() as head, Container(head, self.identity).probe() as handle:
+            yield handle
+
+    def reopen(self, hwaccel: Any = None) -> NoReturn:
+        _refuse_second_pass(self.location)
+
+
+class LiveFile(MediaFile):
+    """An encoded stream from a pipe."""
+
+    container_class = _LiveContainer
+    is_live = True

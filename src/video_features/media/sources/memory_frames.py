@@ -1,0 +1,145 @@
+"""Frames that a Python program holds or generates: arrays, tensors and PIL images, in RGB or gray."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import chain, islice
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ...errors import MediaError
+from .memory_sources import MemoryVideo, convert_memory_video
+
+CHANNEL_COUNTS = (1, 3, 4)  # with such a last axis, three axes are one image, and not gray frames
+
+
+class FrameIterator(MemoryVideo):
+    """Frames that can be read once. Whatever needs all of them first, such as their digest, collects them in `array`.
+
+    Attributes:
+        count: The number of frames, once the last has been read.
+    """
+
+    def __init__(self, frames: Iterator[Any]) -> None:
+        self.count: int | None = None
+        self.is_unread = True
+        self._frames = frames
+
+    def __reduce__(self) -> Any:
+        return np.asarray, (self.array,)
+
+    def iter_copies(self) -> Iterator[npt.NDArray[np.uint8]]:
+        """Yield a copy of each frame, (H, W, 3): the producer may reuse its buffer."""
+        if not self.is_unread:
+            raise MediaError("the iterator of frames has already been read", hints=["create another, or pass a list"])
+        self.is_unread = False
+        count = 0
+        first_shape = None
+        for value in self._frames:
+            if not _is_frame(value):
+                raise MediaError(
+                    f"frame {count}: expected an array, a tensor or a PIL image, found {type(value).__name__}"
+                )
+            frames = as_source([value])
+            check_frame_array(frames, f"frame {count}")
+            first_shape = first_shape or frames.shape[1:]
+            _check_same_shape(count, frames.shape[1:], first_shape)
+            count += 1
+            yield frames[0]
+        self.count = count
+
+    @cached_property
+    def array(self) -> npt.NDArray[np.uint8]:
+        return np.stack(list(self.iter_copies()))
+
+    def compute_sha256(self) -> str:
+        return hash_frames(self.array)
+
+
+def hash_frames(frames: npt.NDArray[Any]) -> str:
+    return hashlib.sha256(np.ascontiguousarray(frames).data).hexdigest()
+
+
+def as_source(value: Any) -> Any:
+    """Convert `Frames` to an array (T, H, W, 3) or a `MemoryVideo`. Other values pass through, such as paths.
+
+    Raises:
+        MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
+    """
+    value = convert_memory_video(value)
+    if isinstance(value, Iterator):
+        first = list(islice(value, 1))
+        items = chain(first, value)
+        return FrameIterator(items) if first and _is_frame(first[0]) else items
+    if _is_pil_image(value):
+        if getattr(value, "n_frames", 1) > 1:
+            raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
+        value = [value]
+    if isinstance(value, list | tuple) and value and all(map(_is_frame, value)):
+        frames = list(map(_to_array, value))
+        for index, frame in enumerate(frames):
+            _check_same_shape(index, frame.shape, frames[0].shape)
+        value = np.stack([np.atleast_3d(frame) for frame in frames])
+    if not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
+        return value
+    return _to_rgb_frames(_to_array(value))
+
+
+def _check_same_shape(index: int, shape: tuple[int, ...], first: tuple[int, ...]) -> None:
+    if shape != first:
+        raise MediaError(f"frame {index} has the shape {shape}, and frame 0 {first}: resize them to one size")
+
+
+def _to_rgb_frames(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
+    """Return frames as (T, H, W, 3). What may be something else stays as it is, for `check_frame_array` to report."""
+    if array.ndim == 3 and array.dtype == np.uint8 and len(array) != 3 and array.shape[2] not in CHANNEL_COUNTS:
+        array = array[..., None]
+    if array.ndim != 4 or array.shape[3] == 3:
+        return array
+    if array.shape[3] != 1 and array.shape[1] in (1, 3):
+        array = np.ascontiguousarray(array.transpose(0, 2, 3, 1))
+    return array.repeat(3, axis=3) if array.shape[3] == 1 else array
+
+
+def _is_pil_image(value: object) -> bool:
+    """Test the type without importing Pillow: if it is not loaded, no such image exists."""
+    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+
+
+def _is_frame(value: object) -> bool:
+    return _is_pil_image(value) or (hasattr(value, "__array__") and getattr(value, "ndim", 0) in (2, 3))
+
+
+def _to_array(value: Any) -> npt.NDArray[Any]:
+    """Convert a tensor on any device, or a PIL image, to a NumPy array."""
+    if isinstance(value, np.ndarray):
+        return value
+    if not _is_pil_image(value):
+        return np.asarray(value.detach().cpu() if hasattr(value, "detach") else value)
+    if value.mode.startswith(("I", "F")):  # Pillow would clip the values
+        raise MediaError(f"expected a PIL image with 8 bits per channel, found mode {value.mode}: convert it first")
+    from PIL import ImageOps
+
+    return np.asarray(ImageOps.exif_transpose(value).convert("RGB"))  # upright, as an image file would be
+
+
+def check_frame_array(rgb: npt.NDArray[Any], name: str) -> None:
+    """Raise MediaError, with a hint at the likely mistake, unless the array is uint8 (T, H, W, 3)."""
+    has_frame_shape = rgb.ndim == 4 and rgb.shape[-1] == 3
+    if has_frame_shape and rgb.dtype == np.uint8 and len(rgb) > 0:
+        return
+    hint = ""
+    if has_frame_shape and len(rgb) > 0:
+        hint = "; convert them to values from 0 to 255, without normalization"
+    elif rgb.ndim == 4 and len(rgb) == 3:
+        hint = "; put time first: frames.swapaxes(0, 1)"
+    elif rgb.ndim == 3 and rgb.dtype == np.uint8 and rgb.size:
+        hint = "; pass one image as [image], and gray frames as list(frames)"
+    raise MediaError(
+        f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, found {rgb.dtype} {rgb.shape}{hint}"
+    )

@@ -1,0 +1,165 @@
+"""Videos that a Python program holds: the bytes of a file, or a decoder of torchcodec."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from functools import cached_property
+from pathlib import PureWindowsPath
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ...errors import MediaError, SettingsError
+from ...storage.paths.locations import display_location
+
+PIPE_HEAD_BYTES = 12
+MP4_HEAD_BYTES = 4096  # enough for the header of a fragmented file
+# Formats that can be decoded from their first bytes on. Others have an index, or need checks that read them twice.
+STREAMING_SIGNATURE = re.compile(
+    rb"""\x1a\x45\xdf\xa3 | nut/ | FLV | OggS | YUV4MPEG2 | RIFF.{4}WAVE | fLaC | ID3  # the first is Matroska
+    | \x47(?!IF8) | \0\0\0?\x01(?!ftyp)  # MPEG-TS; MPEG-PS, raw H.264 and HEVC
+    | \xff[\xd8\xe0-\xff] | --  # MJPEG, MP3 and AAC; multipart MJPEG
+    | .{4}ftyp.*mvex  # fragmented MP4
+    """,
+    re.DOTALL | re.VERBOSE,
+)
+
+
+class MemoryVideo(ABC):
+    """Like an array, it is identified by a digest of its content.
+
+    Attributes:
+        name: The stem of the file that it came from, if that is known.
+    """
+
+    name = ""
+    size_bytes: int | None = None
+
+    @abstractmethod
+    def compute_sha256(self) -> str: ...
+
+
+class EncodedVideo(MemoryVideo):
+    def __init__(self, content: bytes, path: object = None) -> None:
+        self.content = content
+        self.size_bytes = len(content)
+        self.name = PureWindowsPath(display_location(path)).stem if isinstance(path, str) else ""
+
+    def compute_sha256(self) -> str:
+        return hashlib.sha256(self.content).hexdigest()
+
+
+class DecoderVideo(MemoryVideo):
+    """A `VideoDecoder` does not reveal its file, so its frames are the video."""
+
+    def __init__(self, decoder: Any) -> None:
+        self.decoder = decoder
+
+    def __reduce__(self) -> Any:
+        raise SettingsError("a VideoDecoder cannot be sent to another process", hints=["pass its path or its bytes"])
+
+    def read_frame(self, index: int) -> tuple[npt.NDArray[np.uint8], float, float]:
+        """Return a frame (H, W, 3), its presentation time and its duration."""
+        frame = self.decoder.get_frame_at(index)
+        rgb = frame.data.cpu().numpy()
+        if rgb.dtype != np.uint8:
+            raise MediaError(f"expected a VideoDecoder that returns uint8, found {rgb.dtype}")
+        if rgb.shape[-1] != 3:
+            rgb = rgb.transpose(1, 2, 0)
+        return np.ascontiguousarray(rgb), frame.pts_seconds, frame.duration_seconds
+
+    @cached_property
+    def _scan(self) -> tuple[str, list[float]]:
+        digest = hashlib.sha256()
+        times = [0.0]
+        for index in range(len(self.decoder)):
+            rgb, seconds, duration = self.read_frame(index)
+            digest.update(rgb.data)
+            times[-1:] = [seconds, seconds + duration]
+        digest.update(repr(times).encode())
+        return digest.hexdigest(), times
+
+    @property
+    def frame_boundaries(self) -> list[float]:
+        """The start of each frame, and the end of the last, in seconds."""
+        return self._scan[1]
+
+    def compute_sha256(self) -> str:
+        return self._scan[0]
+
+
+class Pipe(MemoryVideo):
+    """A binary file that cannot seek, whose `head` has already been read."""
+
+    def __init__(self, file: Any, head: bytes) -> None:
+        if isinstance(file, io.BufferedReader) and isinstance(file.raw, io.FileIO):
+            # A buffered read holds a lock while it waits, so the caller could neither close a stalled pipe nor exit.
+            head += file.read1()
+            self._buffered_file = file  # collecting it would close the raw one
+            file = file.raw
+        self._head = head
+        self._read = getattr(file, "read1", file.read)
+
+    def read_available(self, size: int) -> bytes:
+        data, self._head = self._head[:size], self._head[size:]
+        return data or self._read(size)
+
+    def compute_sha256(self) -> str:
+        raise MediaError("a pipe that is read while it arrives has no digest")
+
+
+def convert_pipe(value: Any) -> Any:
+    """Convert a pipe to a `Pipe` if its format can be streamed, or else read all of it. Other values pass through."""
+    if not _is_binary_file(value) or (hasattr(value, "seekable") and value.seekable()):
+        return value
+    head = _read_exactly(value, PIPE_HEAD_BYTES)
+    if head[4:8] == b"ftyp":
+        head += _read_exactly(value, MP4_HEAD_BYTES)
+    return Pipe(value, head) if STREAMING_SIGNATURE.match(head) else EncodedVideo(head + value.read())
+
+
+def _read_exactly(file: Any, size: int) -> bytes:
+    """Return fewer bytes only at the end. An unbuffered file returns what it has."""
+    data = b""
+    while len(data) < size and (more := file.read(size - len(data))):
+        data += more
+    return data
+
+
+def convert_memory_video(value: Any) -> Any:
+    """Convert bytes, a binary file, `{"bytes", "path"}` or a decoder to a source. Other values pass through."""
+    value = getattr(value, "_hf_encoded", value)  # `datasets` attaches the cell to the decoder that it returns
+    if isinstance(value, Mapping) and "bytes" in value and value.keys() <= {"bytes", "path"}:
+        if isinstance(value["bytes"], bytes | bytearray | memoryview):
+            return EncodedVideo(bytes(value["bytes"]), value.get("path"))
+        if value["bytes"] is None:
+            return value.get("path")
+    if isinstance(value, bytes | bytearray | memoryview):
+        return EncodedVideo(bytes(value))
+    if hasattr(value, "get_frame_at") and hasattr(value, "metadata"):
+        return DecoderVideo(value)
+    if _is_binary_file(value):
+        return EncodedVideo(_read_whole(value), getattr(value, "name", None))
+    return value
+
+
+def _is_binary_file(value: Any) -> bool:
+    """A text file is an iterable of paths."""
+    return callable(getattr(value, "read", None)) and not hasattr(value, "__fspath__") and value.read(0) == b""
+
+
+def _read_whole(file: Any) -> bytes:
+    """Read from the start if the file can seek, and leave its position as it was."""
+    try:
+        position = file.tell()
+        file.seek(0)
+    except (AttributeError, OSError):  # a pipe, or a response
+        return file.read()
+    content = file.read()
+    file.seek(position)
+    return content

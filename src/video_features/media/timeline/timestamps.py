@@ -1,0 +1,261 @@
+"""Presentation times of frames, gaps between them, and the repair of faulty video and audio timestamps."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Container, Iterator, Sequence
+from dataclasses import dataclass, field
+from fractions import Fraction
+from itertools import chain, pairwise
+
+from ...errors import MediaError, pluralize
+
+DEFAULT_FPS = Fraction(25)  # for a video that declares no rate
+# A larger step backward is a clock reset, as in concatenated transport streams. A smaller one is a faulty timestamp.
+CLOCK_RESET_SECONDS = Fraction(1, 2)
+# A smaller gap or overlap between audio chunks is rounding. FFmpeg's aresample uses the same threshold.
+MIN_AUDIO_GAP_SECONDS = Fraction(1, 10)
+MAX_GAP_SECONDS = 3600  # a longer gap is a faulty timestamp
+FRAME_COUNT_TOLERANCE = 2  # a header that is off by this many frames still counts as right
+# A frame precedes a gap if it lasts more than LONG_HOLD_SECONDS and LONG_HOLD_RATIO times as long as the previous
+# frame, or more than MAX_HOLD_SECONDS.
+LONG_HOLD_SECONDS = Fraction(10)
+LONG_HOLD_RATIO = 10
+MAX_HOLD_SECONDS = Fraction(60)
+
+
+class GapFinder:
+    """Finds gaps between frames in display order. `is_gap(start, end)` can veto one: the image may just be still."""
+
+    def __init__(self, fps: Fraction, is_gap: Callable[[Fraction, Fraction], bool] = lambda start, end: True) -> None:
+        self.frame_duration = 1 / fps  # of the previous frame; set it, or call `frame_end` for every frame
+        self._is_gap = is_gap
+
+    def frame_end(self, start: Fraction, following: Fraction) -> Fraction:
+        """Return when a frame ends: at the start of the following frame, or of the gap between them."""
+        held = following - start
+        is_long = held > min(MAX_HOLD_SECONDS, max(LONG_HOLD_SECONDS, LONG_HOLD_RATIO * self.frame_duration))
+        if not is_long or not self._is_gap(start, following):
+            self.frame_duration = held or self.frame_duration
+            return following
+        return start + min(self.frame_duration, LONG_HOLD_SECONDS)
+
+
+@dataclass(frozen=True)
+class VideoExtent:
+    """The number of frames in a video and the time that they cover, in seconds."""
+
+    frames: int
+    start: Fraction  # of the first frame
+    last_start: Fraction  # of the last frame
+    end: Fraction  # of the last frame
+    gap_seconds: Fraction
+
+    @property
+    def seconds(self) -> Fraction:
+        """The total duration. The last frame counts at most as an average one: MP4 with B-frames misreports it."""
+        last = self.end - self.last_start
+        if self.frames > 1:
+            last = min(last, (self.last_start - self.start - self.gap_seconds) / (self.frames - 1))
+        return self.last_start - self.start + last
+
+    @property
+    def seconds_without_gaps(self) -> Fraction:
+        return self.seconds - self.gap_seconds
+
+
+@dataclass(frozen=True)
+class FrameTimes:
+    """The presentation times of a video's frames, in seconds."""
+
+    starts: Sequence[Fraction]  # ascending
+    end: Fraction  # of the last frame
+    keyframes: Container[int] | None = None  # their indices; if None, every frame counts as one
+
+    def is_keyframe(self, index: int) -> bool:
+        return self.keyframes is None or index in self.keyframes
+
+    def start_of(self, index: int) -> Fraction:
+        """Return the start of a frame, or the video's end for an index past the last frame."""
+        return self.starts[index] if index < len(self.starts) else self.end
+
+    def matches_header(self, count: int, fps: Fraction, total: int) -> bool:
+        """Return whether a declared frame count and rate are accurate enough to spread `total` samples over them.
+
+        They may be off by at most two frames, and by less than half the interval between samples.
+        """
+        declared_seconds = count / fps
+        error_seconds = abs(self.end - self.starts[0] - declared_seconds)
+        error_frames = max(Fraction(abs(len(self.starts) - count)), error_seconds * fps)
+        return error_frames <= FRAME_COUNT_TOLERANCE and error_seconds * total * 2 < declared_seconds
+
+    def extent(self, fps: Fraction) -> VideoExtent:
+        """Summarize the frames. `fps` supplies the duration of a first frame that precedes a gap."""
+        finder = GapFinder(fps)
+        gaps = Fraction(0)
+        for start, following in pairwise(self.starts):
+            gaps += following - finder.frame_end(start, following)
+        return VideoExtent(len(self.starts), self.starts[0], self.starts[-1], self.end, gaps)
+
+    def continuous_ranges(self, gaps: GapFinder) -> list[tuple[Fraction, Fraction]]:
+        """Return the (start, end) of each time range without a gap."""
+        ranges = []
+        begin = self.starts[0]
+        for start, following in pairwise(chain(self.starts, [self.end])):
+            end = gaps.frame_end(start, following)
+            if end < following:
+                ranges.append((begin, end))
+                begin = following
+        if begin < self.end:
+            ranges.append((begin, self.end))
+        return ranges
+
+
+class PresentationClock:
+    """Converts the timestamps of decoded frames, in display order, to seconds that never decrease."""
+
+    def __init__(self, time_base: Fraction, start_ticks: int, fps: Fraction) -> None:
+        self._time_base = time_base
+        self._start_ticks = start_ticks  # the timestamp at 0 s
+        self._gap_finder = GapFinder(fps)
+        self._last_pts = self._last_dts = -sys.maxsize
+        self._faulty_pts = self._faulty_dts = 0  # how often they failed to increase
+        self._clock_offset = Fraction(0)
+        self._frames = 0
+        self._first = self._last = Fraction(0)  # the start of the first and of the latest frame
+        self._gap_seconds = Fraction(0)
+        self.is_unreliable = False  # True once a PTS was missing or did not increase
+
+    def advance(self, pts: int | None, dts: int | None, *, expected: Fraction, known: int | None = None) -> Fraction:
+        """Return the next frame's start. Uses `expected` if it has no timestamp or the clock was reset.
+
+        Args:
+            known: Its time in ticks, if that is more reliable than its timestamps.
+        """
+        if pts is None or pts <= self._last_pts:
+            self.is_unreliable = True
+        # Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS.
+        if pts is not None and pts <= self._last_pts:
+            self._faulty_pts += 1
+        if dts is not None and dts <= self._last_dts:
+            self._faulty_dts += 1
+        by_pts = dts if pts is None else pts
+        by_dts = pts if dts is None else dts
+        if by_pts is None or by_dts is None:
+            start = expected
+        else:
+            self._last_pts, self._last_dts = by_pts, by_dts
+            ticks = by_pts if self._faulty_pts <= self._faulty_dts else by_dts
+            if known is not None:
+                ticks = known
+            start = self._time_base * (ticks - self._start_ticks) + self._clock_offset
+            if start < self._last:
+                if self._last - start > CLOCK_RESET_SECONDS:
+                    self._clock_offset += expected - start
+                    start = expected
+                start = max(self._last, start)
+        held = start - self._last  # the duration of the previous frame
+        if not self._frames:
+            self._first = start
+        elif held > LONG_HOLD_SECONDS:
+            self._gap_seconds += start - self._gap_finder.frame_end(self._last, start)
+        elif held:
+            self._gap_finder.frame_duration = held
+        self._frames += 1
+        self._last = start
+        return start
+
+    def extent(self, end: Fraction) -> VideoExtent:
+        """Return the extent of the frames so far, the last of which ends at `end`."""
+        return VideoExtent(self._frames, self._first, self._last, end, self._gap_seconds)
+
+
+@dataclass
+class TimestampFaults:
+    """A tally of one kind of timestamp fault, for a warning."""
+
+    noun: str  # such as "gap"
+    count: int = 0
+    total: Fraction = Fraction(0)
+    first_at: Fraction = Fraction(0)
+
+    def add(self, at: Fraction, seconds: Fraction, *, is_new: bool = True) -> None:
+        """Count a fault of `seconds` at the time `at`. Unless `is_new`, it only prolongs the previous one."""
+        if not self.count:
+            self.first_at = at
+        if is_new:
+            self.count += 1
+        self.total += seconds
+
+    def describe(self, kind: str, repair: str) -> str:
+        """Return the warning for a "video" or "audio" track. `repair` describes how the faults were handled."""
+        return (
+            f"the {kind} timestamps have {pluralize(self.count, self.noun)}, {float(self.total):.2f} s in all, "
+            f"the first at {float(self.first_at):.2f} s: {repair}"
+        )
+
+
+@dataclass
+class AudioAligner:
+    """Aligns audio chunks with their timestamps, repairing gaps, overlaps and clock resets. Times are in seconds."""
+
+    location: str  # for messages
+    end: Fraction | None  # of the track, if known
+    is_aligned: bool = False  # the last chunk was on time, so one that directly follows it needs no `shift`
+    _gaps: TimestampFaults = field(default_factory=lambda: TimestampFaults("gap"))
+    _overlaps: TimestampFaults = field(default_factory=lambda: TimestampFaults("overlap"))
+    _resets: TimestampFaults = field(default_factory=lambda: TimestampFaults("backward jump"))
+    _clock_offset: Fraction = Fraction(0)
+    _is_late: bool = False  # an entire chunk was dropped; the next ones are late too until they catch up
+
+    def shift(self, seconds: Fraction, step: Fraction | None, position: Fraction, length: Fraction) -> Fraction:
+        """Return the silence to insert before a chunk or, if negative, the time to cut from its start.
+
+        Args:
+            seconds: Start of the chunk according to its timestamp.
+            step: Difference from the previous chunk's timestamp. None if there was none.
+            position: End of the audio so far.
+            length: Duration of the chunk.
+
+        Raises:
+            MediaError: The timestamps jump past the end of the track, or by more than an hour.
+        """
+        ahead = seconds + self._clock_offset - position
+        self.is_aligned = False
+        if step is not None and -CLOCK_RESET_SECONDS <= step <= 0:
+            return Fraction(0)  # a clock that stands still carries no information
+        if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and abs(seconds - position) < MIN_AUDIO_GAP_SECONDS:
+            self._clock_offset = Fraction(0)  # a single timestamp was wrong; the clock was not reset
+            return Fraction(0)
+        if -ahead > CLOCK_RESET_SECONDS:
+            self._resets.add(position, -ahead)
+            self._clock_offset -= ahead
+            return Fraction(0)
+        if ahead < 0 and (self._is_late or -ahead >= MIN_AUDIO_GAP_SECONDS):
+            late = min(-ahead, length)
+            self._overlaps.add(position, late, is_new=not self._is_late)
+            self._is_late = late == length
+            return -late
+        self._is_late = False
+        if ahead < MIN_AUDIO_GAP_SECONDS:
+            self.is_aligned = True
+            return Fraction(0)
+        is_beyond_the_end = self.end is not None and position <= self.end < seconds - 1
+        if is_beyond_the_end or ahead > MAX_GAP_SECONDS:
+            raise MediaError(
+                f"{self.location}: the audio timestamps jump from {float(position):.2f} s to "
+                f"{float(position + ahead):.2f} s",
+                hints=["is the file damaged?"],
+            )
+        self._gaps.add(position, ahead)
+        return ahead
+
+    def warnings(self) -> Iterator[str]:
+        """Yield a warning for each kind of fault that was repaired."""
+        for faults, repair in (
+            (self._gaps, "filled with silence"),
+            (self._overlaps, "later samples are dropped"),
+            (self._resets, "later audio is appended"),
+        ):
+            if faults.count:
+                yield faults.describe("audio", repair)

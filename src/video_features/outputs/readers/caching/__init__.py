@@ -1,0 +1,1 @@
+"""Remembers what an output folder's files hold, so that unchanged files are not opened again."""

@@ -1,0 +1,151 @@
+"""`OutputFolder`: a cached listing of one folder of outputs."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Iterable, KeysView
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ....errors import OutputError, iter_causes
+from ....storage import FileStat, Storage
+from ....storage.file_versions import get_version, is_racy
+from ....storage.paths.locations import Location, absolute_path
+from ....storage.paths.spellings import fold_name
+from .catalog import Catalog, make_key
+
+log = logging.getLogger(__name__)
+
+
+class _Children(NamedTuple):
+    files: KeysView[str]
+    folders: list[str]
+
+
+@dataclass(frozen=True)
+class OutputFolder:
+    """A folder that is listed at most once.
+
+    Attributes:
+        name: The path relative to the root of `storage`, or "" for the root itself.
+        catalog: With it, only the files that have changed are parsed.
+        only_files: File names to use instead of listing the folder.
+        with_unfinished: Also find the sidecars that lack some of their arrays.
+        trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
+    """
+
+    storage: Storage
+    name: str = ""
+    catalog: Catalog | None = field(default=None, compare=False, repr=False)
+    only_files: tuple[str, ...] | None = None
+    with_unfinished: bool = False
+    trusts_folders: bool = False
+
+    def __reduce__(self) -> Any:
+        return type(self), (self.storage, self.name)  # another process lists the folder again
+
+    @cached_property
+    def location(self) -> Location:
+        return self.storage.location(self.name)
+
+    @cached_property
+    def parts(self) -> tuple[str, ...]:
+        """The components of the absolute path or URL."""
+        location = self.location
+        return absolute_path(location).parts if isinstance(location, Path) else tuple(location.split("/"))
+
+    @cached_property
+    def _children(self) -> _Children:
+        if self.only_files is not None:
+            return _Children(dict.fromkeys(self.only_files).keys(), [])
+        children = self.storage.list_folder(self.name)
+        folders = [name for name, is_folder in children.items() if is_folder]
+        for name in folders:
+            del children[name]
+        return _Children(children.keys(), folders)
+
+    def raise_unless_forbidden(self, error: OutputError) -> None:
+        """Turn a denied permission into a warning, one per folder: outputs may lie beside other users' files."""
+        if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
+            raise error
+        _warn_once(self.local_path, str(error))
+
+    def restrict_to(self, names: Iterable[str]) -> OutputFolder:
+        """Return a view with those of the named files that exist. Checks each file instead of listing the folder."""
+        names = list(names)
+        sizes = self.storage.map(self.storage.size, map(self.path, names))
+        existing = tuple(name for name, size in zip(names, sizes, strict=True) if size is not None)
+        return OutputFolder(self.storage, self.name, only_files=existing)
+
+    @cached_property
+    def local_path(self) -> str | None:
+        """The real path, or None in object storage."""
+        path = self.storage.local_path(self.name)
+        return None if path is None else os.path.realpath(path)
+
+    @cached_property
+    def _remote_stats(self) -> dict[str, FileStat]:
+        return self.storage.stat_files(self.name, recursive=False)
+
+    def get_file_version(self, name: str, *, trusts_new_file: bool = True) -> str | None:
+        """Return a string that changes when a file is rewritten, or None if the file is missing.
+
+        Without `trusts_new_file`, also None while the file could be replaced without getting another time.
+        """
+        if self.local_path is None:
+            stat = self._remote_stats.get(self.path(name))
+            return None if stat is None else f"{stat.size_bytes} {stat.version}"
+        try:
+            status = os.stat(self.local_path + os.sep + name)  # noqa: PTH116  # a Path is slower
+        except OSError:  # the caller then reads the file, which reports the cause
+            return None
+        if not trusts_new_file and is_racy(status):
+            return None
+        size, modified_ns, changed_ns = get_version(status)
+        return f"{size} {modified_ns} {changed_ns}"
+
+    def get_catalog_key(self, name: str, *, is_immutable: bool = False) -> int:
+        """Return the key of a file as it is now, or 0 if it is missing or too new, or if there is no catalog."""
+        version = None if self.catalog is None else self.get_file_version(name, trusts_new_file=is_immutable)
+        return 0 if version is None else make_key(f"{self.name}/{name} {version}")
+
+    @cached_property
+    def files(self) -> KeysView[str]:
+        """The file names. Raises OutputError if the folder cannot be listed."""
+        return self._children.files
+
+    @cached_property
+    def files_by_folded_name(self) -> dict[str, str]:
+        return {fold_name(name): name for name in self.files}
+
+    @cached_property
+    def sorted_files(self) -> list[str]:
+        return sorted(self.files)
+
+    def list_subfolders(self) -> list[OutputFolder]:
+        """Return the subfolders that are not hidden, sorted by name."""
+        return [self.get_subfolder(name) for name in sorted(self._children.folders) if not name.startswith(".")]
+
+    def get_subfolder(self, name: str) -> OutputFolder:
+        return replace(self, name=self.path(name), only_files=None)
+
+    def path(self, name: str) -> str:
+        """Return the path of an entry, relative to the root of the storage."""
+        return f"{self.name}/{name}" if self.name else name
+
+    def get_version(self, names: Iterable[str]) -> str:
+        """Return a string that changes when one of the files is created or modified."""
+        return " ".join([self.name, *(f"{name} {self.get_file_version(name)}" for name in names)])
+
+
+_warned_folders = set[str]()
+
+
+def _warn_once(folder: str, problem: str) -> None:
+    """A run lists its folder several times, and a program may do so for each video."""
+    level = logging.DEBUG if folder in _warned_folders else logging.WARNING
+    _warned_folders.add(folder)
+    log.log(level, "%s; skipping the outputs there that cannot be read", problem)

@@ -1,0 +1,339 @@
+"""Finds the files of finished outputs in any format, for `OutputIndex`. No arrays are read."""
+
+from __future__ import annotations
+
+import posixpath
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import islice, repeat, takewhile
+from pathlib import Path
+
+from ....errors import DamagedError, OutputError
+from ....storage import open_storage
+from ....storage.mounts import updates_folder_times
+from ....storage.paths.locations import (
+    Location,
+    describe_stat_error,
+    display_location,
+    join_location,
+    relative_parent,
+    split_location,
+)
+from ...datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
+from ...formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, BundleFormat, find_dataset_format, list_array_formats
+from ...run_log import RUNS_FOLDER
+from ..base import SavedOutput
+from ..caching.catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
+from ..caching.catalog_entry import CatalogEntry
+from ..caching.output_folder import OutputFolder
+from .dataset_outputs import iter_dataset_outputs, list_shard_outputs
+from .reference_outputs import iter_reference_outputs
+from .sidecar_outputs import (
+    SidecarOutput,
+    find_array_format,
+    iter_sidecars,
+    list_formats_by_preference,
+    list_possible_files,
+    read_sidecar,
+    respell_like_arrays,
+)
+
+DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
+RERUN_HINT = "rerun the command that wrote them"
+
+# A program that loads one video by name will load more, so the indexes of shards stay in memory between calls.
+_recent_catalogs = deque[Catalog](maxlen=4)
+
+
+def list_outputs(
+    root: Location,
+    *,
+    subfolders: Collection[str] | None = None,
+    with_unfinished: bool = False,
+    trusts_folders: bool = False,
+    limit: int | None = None,
+) -> list[SavedOutput]:
+    """Return the finished outputs in a folder and its subfolders, and bring its catalog up to date.
+
+    Args:
+        subfolders: Look only into these subfolders.
+        with_unfinished: Also return the outputs that have lost some of their arrays.
+        trusts_folders: Do not list a folder whose own modification time is unchanged. That misses the files that were
+            edited in place, and the reference tool's outputs, so it suits only leads that are checked before their use.
+        limit: Stop after this many outputs.
+
+    Raises:
+        OutputError: `root` is not a folder.
+    """
+    _check_is_folder(root)
+    catalog = open_catalog(root)
+    catalog.entries.read_new_files()
+    trusts_folders = trusts_folders and isinstance(root, Path) and updates_folder_times(root / RUNS_FOLDER)
+    folder = OutputFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
+    if subfolders is None:
+        found = _walk_outputs(folder)
+    else:
+        found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
+    outputs = list(islice(found, limit))
+    if len(outputs) != limit:
+        catalog.forget_others([output.entry for output in outputs])
+    catalog.save()
+    return outputs
+
+
+def iter_outputs(location: Location) -> Iterator[SavedOutput]:
+    """Like `list_outputs`, for callers that may stop early. Sidecars are read from their files."""
+    _check_is_folder(location)
+    return _walk_outputs(OutputFolder(open_storage(location)))
+
+
+def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
+    """Return up to `count` outputs in a subfolder, without reading the sidecars of the others."""
+    return list(islice(_walk_outputs(OutputFolder(open_storage(root), subfolder, open_catalog(root))), count))
+
+
+def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
+    """Yield lists with the outputs that may have one of `names`: first a quick guess, then all of them.
+
+    Neither reads the sidecars of other videos. The guess starts in the subfolder that is named like `feature`.
+    """
+    _recent_catalogs.append(open_catalog(location))
+    folder = OutputFolder(open_storage(location))
+    guessed: list[SavedOutput] = []
+    if feature is not None and feature.isidentifier():
+        guessed += _walk_subfolders([folder.get_subfolder(feature)], videos=names, try_default_path=True)
+    yield guessed or list(_walk_outputs(folder, videos=names, try_default_path=True))
+    yield list(_walk_outputs(folder, videos=names))
+
+
+def _check_is_folder(location: Location) -> None:
+    if not is_folder(location):
+        raise OutputError(f"{display_location(location)}: expected a folder, found a file")
+
+
+def is_output_file_in(folder: Location, path: str) -> bool:
+    """Return whether `path` is below `folder` and has the suffix of a file of saved features."""
+    return path.endswith((SIDECAR_SUFFIX, *_list_array_suffixes())) and relative_parent(folder, path) is not None
+
+
+def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
+    """Return the output that an array or a sidecar belongs to, or the outputs in a shard."""
+    parent, name = split_location(location)
+    if find_dataset_format(name) is not None and not _is_array_file(name):
+        return list_shard_outputs(parent, name)
+    return [_find_output_of_file(OutputFolder(open_storage(parent)), name)]
+
+
+def _walk_outputs(
+    folder: OutputFolder, seen_ids: Collection[str] = (), videos: Sequence[str] = (), *, try_default_path: bool = False
+) -> Iterator[SavedOutput]:
+    """Yield the finished outputs in a folder and its subfolders.
+
+    Args:
+        seen_ids: See `iter_dataset_outputs`.
+        videos: If given, outputs with other names may be skipped.
+        try_default_path: Do not list a folder that has one of `videos` at the path where a run writes it.
+    """
+    if try_default_path:
+        for video in videos:
+            if at_default_path := _find_at_default_path(folder, video):
+                yield from at_default_path
+                return
+    # Taken before the folder is listed, so that it is outdated if a file appears meanwhile.
+    version = None if folder.catalog is None or folder.local_path is None else hash_file_states([folder.local_path])
+    if folder.trusts_folders and (recalled := _recall_listing(folder, version)):
+        yield from recalled[0]
+        yield from _walk_subfolders(recalled[1], seen_ids)
+        return
+    has_datasets = any(map(str.endswith, folder.files, repeat(DATASET_SUFFIXES)))
+    if has_datasets:
+        outputs = list(iter_dataset_outputs(folder, seen_ids))
+        seen_ids = {*seen_ids, *(output.version for output in outputs)}
+        stems = tuple(map(posixpath.basename, videos))
+        yield from (output for output in outputs if not videos or output.entry.stem.startswith(stems))
+    if videos:
+        # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
+        prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
+        names = tuple(name for name in folder.files if name.startswith(prefixes))
+        yield from _iter_array_outputs(OutputFolder(folder.storage, folder.name, only_files=names))
+    else:
+        yield from _iter_array_outputs(folder, None if has_datasets else version)
+    yield from _walk_subfolders(folder.list_subfolders(), seen_ids, videos, try_default_path=try_default_path)
+
+
+def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[SavedOutput], list[OutputFolder]] | None:
+    """Return the outputs and the subfolders of a folder, if the catalog has them for this version."""
+    assert folder.catalog is not None
+    listing = folder.catalog.folders.get(make_key(folder.name))
+    if listing is None or listing.version != version:
+        return None
+    entries = folder.catalog.get_entries(listing.entry_keys)
+    format = list_formats_by_preference(listing.suffix)[0]
+    if entries is None:
+        return None
+    return [SidecarOutput(entry, folder, format) for entry in entries], list(
+        map(folder.get_subfolder, listing.subfolders)
+    )
+
+
+def _remember_listing(folder: OutputFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
+    assert folder.catalog is not None
+    suffix, *other_suffixes = {output.format.suffix for output in outputs} or {""}
+    subfolders = [posixpath.basename(subfolder.name) for subfolder in folder.list_subfolders()]
+    listing = FolderListing(
+        make_key(folder.name), version, [output.entry.key for output in outputs], suffix, subfolders
+    )
+    if not other_suffixes and listing != folder.catalog.folders.get(listing.key):
+        folder.catalog.folders.add(listing)
+
+
+def _walk_subfolders(
+    folders: Iterable[OutputFolder],
+    seen_ids: Collection[str] = (),
+    videos: Sequence[str] = (),
+    *,
+    try_default_path: bool = False,
+) -> Iterator[SavedOutput]:
+    for folder in folders:
+        try:
+            yield from _walk_outputs(folder, seen_ids, videos, try_default_path=try_default_path)
+        except OutputError as error:
+            folder.raise_unless_forbidden(error)
+
+
+def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Iterator[SavedOutput]:
+    """Yield the outputs in a folder that have files per video, with or without a sidecar.
+
+    Args:
+        version: Of the folder. With it, the catalog remembers the listing.
+    """
+    formats = list_formats_by_preference()
+    sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
+    entries, finished = [], []
+    for entry in iter_sidecars(folder, sidecars):
+        format = find_array_format(folder, entry, formats)
+        if format is None:
+            entry = respell_like_arrays(folder, entry)
+            format = find_array_format(folder, entry, formats)
+        entries.append(entry)
+        output = SidecarOutput(entry, folder, format or formats[0])
+        if format is not None:
+            finished.append(output)
+        if format is not None or folder.with_unfinished:
+            yield output
+    if version is not None and len(entries) == len(sidecars):  # one that is unreadable may not stay so
+        _remember_listing(folder, version, finished)
+    num_known_arrays = sum(
+        1 if isinstance(output.format, BundleFormat) else len(output.entry.kind.arrays) for output in finished
+    )
+    if len(folder.files) == len(sidecars) + num_known_arrays:
+        return
+    suffixes = tuple(format.suffix for format in formats)
+    arrays = [name for name in folder.files if name.endswith(suffixes)]
+    if len(arrays) != num_known_arrays:
+        others = set(arrays)
+        for entry in entries:  # also copies in other formats, and unfinished outputs
+            others -= list_possible_files(entry)
+        yield from iter_reference_outputs(folder, sorted(others))
+
+
+def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]:
+    """Return a video's outputs if the folder is `FEATURE/` or `FEATURE/MODEL/` and has the video's sidecar."""
+    subfolder, stem = posixpath.split(video)
+    parent = OutputFolder(folder.storage, folder.path(subfolder).rstrip("/"))
+    for name in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
+        entry = read_sidecar(parent, name)
+        if entry is None:
+            continue
+        if _may_have_dataset(folder):  # which may have the video, too
+            return []
+        files = _list_declared_files(parent, entry) or parent.restrict_to(list_possible_files(entry)).files
+        view = OutputFolder(folder.storage, parent.name, only_files=(name, *files))
+        format = find_array_format(view, entry, list_formats_by_preference())
+        return [] if format is None else [SidecarOutput(entry, view, format)]
+    return []
+
+
+def _may_have_dataset(folder: OutputFolder) -> bool:
+    unpacked = folder.path(UNPACKED_FOLDER)
+    if folder.local_path is None:  # for a missing folder, s3fs's `ls` would list the parent
+        return bool(folder.storage.stat_files(unpacked))
+    return bool(folder.storage.list_folder(unpacked))
+
+
+def _list_declared_files(folder: OutputFolder, entry: CatalogEntry) -> list[str]:
+    """In object storage, return the arrays that a sidecar lists, if the first exists. That spares many requests."""
+    names = list(entry.to_metadata().bytes or ())
+    has_only_arrays = len(names) == len(entry.kind.arrays) > 0
+    if folder.local_path is None and has_only_arrays and folder.storage.size(folder.path(names[0])) is not None:
+        return names
+    return []
+
+
+def _is_array_file(name: str) -> bool:
+    """A plug-in's single-array format may have the same suffix as a dataset format."""
+    return not SHARD_NAME_PATTERN.fullmatch(name) and name.endswith(_list_array_suffixes())
+
+
+def _list_array_suffixes() -> tuple[str, ...]:
+    return tuple(format.suffix for format in list_array_formats())
+
+
+def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
+    """Return the output that a file belongs to. Raises OutputError if there is none, or if it is unfinished."""
+    location = display_location(join_location(folder.location, name))
+    is_sidecar = name.endswith(SIDECAR_SUFFIX)
+    candidates = [name] if is_sidecar else _rank_candidate_sidecars(name, folder.sorted_files)
+    for candidate in candidates:
+        entry = read_sidecar(folder, candidate)
+        if entry is None or name not in {candidate, *list_possible_files(entry)}:
+            continue
+        format = find_array_format(folder, entry, list_formats_by_preference(Path(name).suffix))
+        if format is None:
+            raise OutputError(f"{location}: the outputs are unfinished, some files are missing; {RERUN_HINT}")
+        return SidecarOutput(entry, folder, format)
+    if is_sidecar:
+        raise DamagedError.at(location, "not a metadata file of saved features, or damaged")
+    for output in iter_reference_outputs(folder, folder.sorted_files, include=name):
+        if name in output.names.values():
+            return output
+    suffixes = _list_array_suffixes()
+    if name.endswith(suffixes):
+        raise OutputError(f"{location}: the outputs are unfinished, they have no metadata file; {RERUN_HINT}")
+    raise OutputError(
+        f"{location}: not a file of saved features: expected {', '.join(suffixes)} or {SIDECAR_SUFFIX}; "
+        f"for the features of a video, pass the output folder too: load_features('output', video={location!r})"
+    )
+
+
+def _rank_candidate_sidecars(name: str, names: Iterable[str]) -> list[str]:
+    """Return the sidecars that share leading `_`-separated words with a file name, the most shared words first.
+
+    Ranking by name avoids reading thousands of sidecars such as `video_0001_clip.json`.
+    """
+
+    def count_shared_words(sidecar: str) -> int:
+        pairs = zip(name.split("_"), sidecar.split("_"), strict=False)
+        return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
+
+    sidecars = (other for other in names if other.endswith(SIDECAR_SUFFIX) and count_shared_words(other))
+    return sorted(sidecars, key=count_shared_words, reverse=True)
+
+
+def is_folder(location: Location) -> bool:
+    """Return whether a location is a folder rather than a file. Raises OutputError if it does not exist."""
+    if isinstance(location, Path):
+        try:
+            location.stat()
+        except (OSError, ValueError) as error:
+            cause = describe_stat_error(location, error, "file or folder")
+            raise OutputError(f"{location}: {cause}") from None
+        return location.is_dir()
+    parent, name = split_location(location)
+    is_bucket = str(parent).endswith("/")
+    if not is_bucket and name in OutputFolder(open_storage(parent)).files:
+        return False
+    folder = OutputFolder(open_storage(location))
+    if not folder.files and not folder.list_subfolders():  # object storage has no empty folders
+        raise OutputError(f"{display_location(location)}: no such file or folder")
+    return True

@@ -1,0 +1,188 @@
+"""Reads outputs without a sidecar, as written by the reference tool, v-iashin/video_features."""
+
+from __future__ import annotations
+
+import logging
+import posixpath
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+
+from ...._utils.logs import log_and_ignore
+from ....errors import OutputError, format_exception
+from ....results import SCALE_SUFFIX, TEXTS_KEY, Features, LazyArrays
+from ....storage import Storage
+from ....storage.paths.locations import Location, display_location, join_location
+from ...file_names import OutputPaths
+from ...formats import BundleFormat, Format, list_array_formats
+from ...provenance import Provenance
+from ..base import SavedOutput
+from ..caching.output_folder import OutputFolder
+from .array_files import get_lazy_array, read_array, read_bundle
+
+log = logging.getLogger(__name__)
+
+NATIVE_ONLY_KEYS = ("end_timestamps_ms", "padded_frames")  # only this package writes these, followed by a sidecar
+TIMING_KEYS = ("fps", "timestamps_ms")
+I3D_KEYS = ("rgb", "flow")  # every other feature uses its own name as its key
+
+
+@dataclass(frozen=True, eq=False)
+class ReferenceOutput(SavedOutput):
+    """Array files without metadata. `names` maps array keys to file names, with the feature values first."""
+
+    folder: OutputFolder
+    stem: str
+    feature: str
+    format: Format
+    names: dict[str, str]
+
+    @property
+    def name(self) -> str:
+        return self.stem
+
+    @property
+    def version(self) -> str:
+        return self.folder.get_version(self.names.values())
+
+    @property
+    def files(self) -> list[Location]:
+        return [join_location(self.folder.location, name) for name in self.names.values()]
+
+    @property
+    def stored_metadata(self) -> None:
+        return None
+
+    @property
+    def metadata_json(self) -> dict[str, Any]:
+        parts = self.folder.parts
+        settings = {"model_name": parts[-1]} if parts[-2:-1] == (self.feature,) else {}  # in FEATURE/MODEL/
+        return {"feature": self.feature, "settings": settings, "source": {"path": self.stem}}
+
+    def load(self, *, verify: bool = False) -> Features:
+        try:
+            return self._load()
+        except Exception as error:  # each format raises its own types
+            location = display_location(self.files[0])
+            raise OutputError(f"{location}: features cannot be read ({format_exception(error)})") from error
+
+    def _load(self) -> Features:
+        storage = self.folder.storage
+
+        def read(key: str) -> Any:
+            name = self.folder.path(self.names[key])
+            if isinstance(self.format, BundleFormat):
+                return read_bundle(storage, name, self.format)[key]
+            is_mapped = self.format.is_npy and key not in TIMING_KEYS
+            return get_lazy_array(storage, name) if is_mapped else read_array(storage, name, self.format)
+
+        values = LazyArrays({key: read(key) for key in self.names if key not in TIMING_KEYS})
+        shapes = {key: values.shape(key) for key in values}
+        if not all(shapes.values()):
+            raise ValueError("expected an array, found a scalar")
+        num_steps = next(iter(shapes.values()))[0]
+        start = end = np.full(num_steps, np.nan)
+        if "timestamps_ms" in self.names:
+            # Optical flow has one timestamp more than it has steps.
+            times = np.ravel(read("timestamps_ms")).astype(np.float64)[:num_steps] / 1000
+            if len(times) != num_steps:
+                raise ValueError(f"{num_steps} time steps, but {len(times)} timestamps")
+            if self.feature == "i3d":  # the reference tool saves the time of each clip's last frame
+                end = times
+            else:
+                start = times
+        return Features(
+            values=values,
+            start_seconds=start,
+            end_seconds=end,
+            fps=float(read("fps")) if "fps" in self.names else np.nan,
+            record={**self.metadata_json, "shapes": {key: list(shape) for key, shape in shapes.items()}},
+        )
+
+
+def find_bare_arrays(
+    storage: Storage, paths: OutputPaths, provenance: Provenance, format: Format
+) -> tuple[ReferenceOutput, bool] | None:
+    """Return the arrays that exist at `paths`, and whether this package wrote them. Lists no folder."""
+    if isinstance(format, BundleFormat):
+        return _find_bare_bundle(storage, paths, format)
+
+    def find_files(keys: Iterable[str], video_paths: OutputPaths = paths) -> dict[str, str]:
+        names = {key: video_paths.array(key, format) for key in keys}
+        return {key: posixpath.basename(name) for key, name in names.items() if storage.size(name) is not None}
+
+    keys = I3D_KEYS if provenance.feature == "i3d" else tuple(provenance.weights) or (provenance.feature,)
+    values = find_files(keys)
+    if not values:
+        return None
+    is_native = bool(find_files(NATIVE_ONLY_KEYS))
+    other = replace(paths, stem=f"{paths.stem}_end")
+    if is_native and find_files(keys, other):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
+        is_native = bool(find_files(NATIVE_ONLY_KEYS, other))
+    names = values | find_files(TIMING_KEYS)
+    output = ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
+    return output, is_native
+
+
+def _find_bare_bundle(
+    storage: Storage, paths: OutputPaths, format: BundleFormat
+) -> tuple[ReferenceOutput, bool] | None:
+    name = paths.array(paths.feature, format)
+    if storage.size(name) is None:
+        return None
+    keys = [paths.feature]
+    with log_and_ignore(Exception, log, "%s is damaged, or from another program", name):
+        keys = list(read_bundle(storage, name, format))
+    is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)
+    values = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
+    names = dict.fromkeys(values if is_native else [paths.feature], posixpath.basename(name))
+    return ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, paths.feature, format, names), is_native
+
+
+def iter_reference_outputs(
+    folder: OutputFolder, names: Collection[str], *, include: str = ""
+) -> Iterator[ReferenceOutput]:
+    """Yield the outputs among files that belong to no sidecar.
+
+    An array counts as a feature if its folder or that folder's parent is named after the feature, if it has timing
+    files next to it, or if it is the file `include`.
+    """
+    for format in list_array_formats():
+        if isinstance(format, BundleFormat):  # without a sidecar, it is unfinished, or a checkpoint
+            continue
+        videos: dict[str, dict[str, str]] = {}  # {stem: {key: file name}}
+        for name in names:
+            if name.endswith(format.suffix) and not name.startswith("."):
+                stem, key = _split_stem_and_key(name.removesuffix(format.suffix))
+                videos.setdefault(stem, {})[key] = name
+        _reassign_times(videos)
+        for stem, files in sorted(videos.items()):
+            if not files.keys().isdisjoint(NATIVE_ONLY_KEYS):
+                continue
+            timing = {key: files[key] for key in TIMING_KEYS if key in files}
+            features: dict[str, dict[str, str]] = {}
+            for key in sorted(files.keys() - timing.keys(), reverse=True):  # rgb before flow, as in I3D's metadata
+                feature = "i3d" if key in I3D_KEYS else key
+                features.setdefault(feature, {})[key] = files[key]
+            for feature, values in features.items():
+                if timing or feature in folder.parts[-2:] or include in values.values():
+                    yield ReferenceOutput(folder, stem, feature, format, values | timing)
+
+
+def _reassign_times(videos: dict[str, dict[str, str]]) -> None:
+    """Treat `v_end_timestamps_ms.npy` as the start times of the video `v_end`, if that exists and has none."""
+    for stem, files in videos.items():
+        other = videos.get(f"{stem}_end", {})
+        if "end_timestamps_ms" in files and other and not other.keys() & {*NATIVE_ONLY_KEYS, "timestamps_ms"}:
+            other["timestamps_ms"] = files.pop("end_timestamps_ms")
+
+
+def _split_stem_and_key(name: str) -> tuple[str, str]:
+    """Split a file name without its suffix: `a_b_timestamps_ms` → (`a_b`, `timestamps_ms`)."""
+    for key in (*NATIVE_ONLY_KEYS, *TIMING_KEYS):  # end_timestamps_ms must be tried before timestamps_ms
+        if name.endswith(f"_{key}"):
+            return name.removesuffix(f"_{key}"), key
+    stem, _, key = name.rpartition("_")
+    return stem, key

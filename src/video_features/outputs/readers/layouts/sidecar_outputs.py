@@ -1,0 +1,201 @@
+"""Reads outputs that consist of one file per array and a JSON sidecar, as written by `FileSink`."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from itertools import product
+from posixpath import basename
+
+from ....errors import VERDICT_ERRNOS, OutputError, format_exception
+from ....results import Features
+from ....storage.paths.locations import Location, join_location
+from ....storage.paths.spellings import fold_name
+from ...file_names import ExtraFiles, OutputPaths, get_model_folder, list_array_endings
+from ...formats import SIDECAR_SUFFIX, Format, list_array_formats
+from ...provenance import OutputMetadata, Provenance
+from ..base import PREDICTIONS, PREVIEW, CatalogedOutput
+from ..caching.catalog import hash_file_states, make_key
+from ..caching.catalog_entry import STEM, CatalogEntry, OutputKind
+from ..caching.output_folder import OutputFolder
+from .array_files import load_array_files
+
+
+@dataclass(eq=False)
+class SidecarOutput(CatalogedOutput):
+    """Array files with a sidecar."""
+
+    folder: OutputFolder
+    format: Format
+
+    @property
+    def sidecar_name(self) -> str:
+        return f"{self.entry.stem}_{self.feature}{SIDECAR_SUFFIX}"
+
+    @property
+    def paths(self) -> OutputPaths:
+        return OutputPaths(self.folder.name, self.entry.stem, self.feature)
+
+    @property
+    def files(self) -> list[Location]:
+        others = sorted(name for name in list_possible_files(self.entry) if name in self.folder.files)
+        return [join_location(self.folder.location, name) for name in (self.sidecar_name, *others)]
+
+    @property
+    def version(self) -> str:
+        endings = list_array_endings(self.entry.kind.step_shapes, self.feature, self.format)
+        names = [self.entry.stem + ending for ending in endings]
+        if not self.entry.key:
+            names.append(self.sidecar_name)
+        key = self.entry.key or make_key(self.entry.details)  # which has the checksums
+        return f"{key} {self.folder.get_version(names)}"
+
+    @property
+    def has_predictions(self) -> bool:
+        return basename(self.paths.predictions) in self.folder.files
+
+    @property
+    def contents(self) -> set[str]:
+        paths = OutputPaths("", self.entry.stem, self.feature)
+        key = next(iter(self.entry.kind.step_shapes))
+        files = {format.suffix: paths.array(key, format) for format in list_array_formats()}
+        files |= {PREDICTIONS: paths.predictions, PREVIEW: paths.preview}
+        return {content for content, file in files.items() if file in self.folder.files}
+
+    @property
+    def suffix(self) -> str:
+        return self.format.suffix
+
+    @property
+    def local_folder(self) -> str | None:
+        return self.folder.local_path
+
+    def load(self, *, verify: bool = False) -> Features:
+        metadata = self.stored_metadata
+        extras = ExtraFiles(predictions=self.has_predictions)
+        return load_array_files(
+            self.folder.storage,
+            self.paths,
+            metadata,
+            self.format,
+            extras,
+            metadata.shapes,
+            verify=verify,
+            is_unchanged=self._has_same_sidecar,
+        )
+
+    def hash_array_states(self) -> int | None:
+        """Return `hash_file_states` of the files besides the sidecar, or None in object storage."""
+        if self.folder.local_path is None:
+            return None
+        prefix = self.folder.local_path + os.sep + self.entry.stem
+        return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format)])
+
+    def _has_same_sidecar(self) -> bool:
+        """Return True if one `stat` shows that the entry is still that of the sidecar."""
+        if not self.entry.key or self.folder.local_path is None:  # versions in object storage are from the listing
+            return False
+        return self.folder.get_catalog_key(self.sidecar_name) == self.entry.key
+
+
+@lru_cache(maxsize=1024)
+def _list_endings(kind: OutputKind, format: Format) -> list[str]:
+    """Return the names of an output's arrays and extra files, without the stem. Legacy metadata lists no extras."""
+    paths = OutputPaths("", "", kind.provenance.feature)
+    extras = [paths.predictions, paths.preview]
+    if kind.sized_files is not None:
+        extras = [ending for ending in extras if STEM + ending in kind.sized_files]
+    return [*list_array_endings(kind.arrays, paths.feature, format), *extras]
+
+
+@lru_cache(maxsize=1024)
+def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_name: str) -> str:
+    """Return the subfolders of the model's folder, such as `2023/`, given a folder's relative and absolute path."""
+    model_folder = get_model_folder(Provenance(feature, {"model_name": model_name}, {}, {}))
+    if f"{folder}/".startswith(f"{model_folder}/"):  # even if the videos have a folder of that name too
+        return f"{folder}/".removeprefix(f"{model_folder}/")
+    model_parts = tuple(model_folder.split("/"))
+    for end in range(len(parts), len(model_parts) - 1, -1):
+        if parts[end - len(model_parts) : end] == model_parts:
+            return "".join(f"{part}/" for part in parts[end:])
+    return ""
+
+
+def iter_sidecars(folder: OutputFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
+    """Yield the entries of those files that are readable sidecars."""
+    return filter(None, folder.storage.map(partial(_read_if_permitted, folder), names))
+
+
+def _read_if_permitted(folder: OutputFolder, name: str) -> CatalogEntry | None:
+    try:
+        return read_sidecar(folder, name)
+    except OutputError as error:
+        folder.raise_unless_forbidden(error)
+        return None
+
+
+def read_sidecar(folder: OutputFolder, name: str, key: int = 0) -> CatalogEntry | None:
+    """Return the content of a file, or None if it is missing, damaged or not a sidecar. Pass its `key`, if known."""
+    key = key or folder.get_catalog_key(name)
+    if folder.catalog is None or not key:
+        return _parse_sidecar(folder, name, 0)
+    entry = folder.catalog.entries.get(key)
+    if entry is None:
+        entry = _parse_sidecar(folder, name, key)
+        if entry is not None:
+            folder.catalog.entries.add(entry)
+    return entry
+
+
+def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | None:
+    try:
+        metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
+    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+        return None  # being replaced, or some other JSON file
+    except OSError as error:
+        if error.errno in VERDICT_ERRNOS:  # a name that was guessed may be too long
+            return None
+        location = join_location(folder.location, name)
+        raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error
+    provenance = metadata.provenance
+    suffix = f"_{provenance.feature}{SIDECAR_SUFFIX}"
+    if not name.endswith(suffix) or not metadata.shapes:
+        return None
+    prefix = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name)
+    return CatalogEntry.from_metadata(key, prefix + name.removesuffix(suffix), metadata)
+
+
+def respell_like_arrays(folder: OutputFolder, entry: CatalogEntry) -> CatalogEntry:
+    """Where letter case is ignored, `A_clip.json` may have been written for `a_clip.npy`. Read it as `a_clip.json`."""
+    for key, format in product(entry.kind.arrays[:1], list_array_formats()):
+        (ending,) = list_array_endings([key], entry.kind.provenance.feature, format)
+        array = folder.files_by_folded_name.get(fold_name(entry.stem + ending))
+        if array is not None:
+            sidecar = OutputPaths("", array.removesuffix(ending), entry.kind.provenance.feature).sidecar
+            if sidecar not in folder.files:
+                return read_sidecar(folder, sidecar) or entry
+    return entry
+
+
+def list_possible_files(entry: CatalogEntry) -> set[str]:
+    """Return the names of all files that may accompany a sidecar."""
+    return OutputPaths("", entry.stem, entry.kind.provenance.feature).list_all_formats(entry.kind.arrays)
+
+
+def list_formats_by_preference(preferred_suffix: str = "") -> list[Format]:
+    return sorted(list_array_formats(), key=lambda format: (format.suffix != preferred_suffix, not format.is_npy))
+
+
+def find_array_format(folder: OutputFolder, entry: CatalogEntry, formats: Sequence[Format]) -> Format | None:
+    """Return the first format in which all arrays of a sidecar exist."""
+    stem, keys, files = entry.stem, entry.kind.arrays, folder.files
+    for format in formats if keys else ():
+        for ending in list_array_endings(keys, entry.kind.provenance.feature, format):
+            if stem + ending not in files:
+                break
+        else:
+            return format
+    return None

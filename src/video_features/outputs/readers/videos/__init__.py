@@ -1,0 +1,1 @@
+"""Groups outputs by video, and finds a video by its path or ID."""

@@ -1,0 +1,262 @@
+"""The videos that the runs in an output folder were given, as far as they still count, and what is saved of each."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import takewhile
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from ....media.sources.source_paths import source_exists
+from ....media.timeline.segments import Segment
+from ....media.video_spec import Video
+from ....storage.paths.locations import (
+    URL_PREFIX,
+    LocalAddresses,
+    is_remote,
+    local_address,
+    relative_parent,
+    to_local_path,
+)
+from ....storage.paths.member_paths import get_holding_file, is_archive
+from ....storage.paths.spellings import fold_name
+from ...provenance import Provenance, segment_as_json
+from ...run_log import LoggedOutcome, RunLog, RunMetadata
+from ..base import SavedOutput
+from ..caching.catalog_entry import get_segment_key
+from .output_listing import OutputListing
+from .saved_videos import SavedVideo
+
+
+class VideoIndex(Protocol):
+    """The part of `OutputIndex` in which a run's videos are looked up."""
+
+    listing: OutputListing
+
+    def get_by_path(self, path: str, segment: Segment | None, id: str | None = None) -> SavedVideo | None: ...
+    def has_videos_below(self, folder: Path) -> bool: ...
+
+
+class ExpectedVideo(NamedTuple):
+    """A video of a run.
+
+    Attributes:
+        run: The latest run that was given the video.
+        saved_video: The video in the output folder, which may have moved since.
+        outputs: Its outputs of the run's model, in any format and with any settings.
+        is_listed: False if only its outputs suggest that the run was given the video.
+        is_settled: Whether `iter_videos` was told that its output is finished. `saved_video` is then None.
+    """
+
+    video: Video
+    run: RunMetadata
+    saved_video: SavedVideo | None
+    outputs: list[SavedOutput]
+    is_listed: bool = True
+    is_settled: bool = False
+
+
+@dataclass
+class RunGroup:
+    """The runs that extracted one feature with the same settings into the same format and layout, latest first."""
+
+    provenance: Provenance
+    run_log: RunLog
+    runs: list[RunMetadata] = field(default_factory=list)
+
+    def get_latest_outcome(self, video: Video) -> LoggedOutcome | None:
+        return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
+
+    def iter_videos(
+        self, index: VideoIndex, is_finished: Callable[[SavedOutput, RunMetadata], bool] | None = None
+    ) -> Iterator[ExpectedVideo]:
+        """Yield each video once, however often it has moved. A streamed list gives those with an outcome.
+
+        Args:
+            is_finished: Is asked about the outputs that have a video's path. With True, the video is not located.
+        """
+        seen = set[Hashable]()
+        seen_outputs = defaultdict[str | None, set[int]](set)  # their keys, by the video's ID
+        spellings: dict[str, str] = {}  # the latest of each folded path; an earlier one may open the same file
+        for run in self.runs:
+            videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
+            addresses = LocalAddresses(run.folders)
+            for video in self._follow_archives(videos, run):
+                if video in seen:
+                    continue
+                seen.add(video)
+                path = video.path
+                is_respelled = spellings.setdefault(fold_name(path), path) != path
+                finished = None
+                if is_finished is not None and not is_respelled:
+                    finished = _find_at_path(video, run, index, addresses, is_finished)
+                expected = ExpectedVideo(video, run, None, [finished], is_settled=True) if finished else None
+                expected = expected or self._locate(video, run, index, seen)
+                if expected is None:
+                    continue
+                keys = [output.entry.key for output in expected.outputs if output.entry.key]
+                if seen_outputs[video.id].isdisjoint(keys):
+                    seen_outputs[video.id].update(keys)
+                    yield expected
+
+    def _follow_archives(self, videos: Iterable[Video], run: RunMetadata) -> Iterator[Video]:
+        """A run lists an archive itself if it is damaged, or has not been read yet. Add the members that are logged."""
+        for video in videos:
+            if not is_archive(video.shown):
+                yield video
+                continue
+            yield from self._logged_members.get(video.path, ())
+            if not self._is_expanded(video, run):
+                yield video
+
+    def _is_expanded(self, archive: Video, run: RunMetadata) -> bool:
+        """Return whether other entries have taken an archive's place. Its failure lasts until a later run."""
+        has_outcome = self.get_latest_outcome(archive) is not None
+        is_later = True
+        for other, (paths, holders) in zip(self.runs, self._listed_paths, strict=True):
+            is_later = is_later and other is not run
+            if archive.path in paths:
+                continue
+            if archive.path in holders and (is_later or not has_outcome):
+                return True
+            if is_later and not has_outcome and _has_scanned(other, archive):  # it has no videos
+                return True
+        return False
+
+    @cached_property
+    def _listed_paths(self) -> list[tuple[set[str], set[str]]]:
+        """For each run, the paths in its list, and the files that hold them."""
+        by_run = [{video.path for video in run.videos or ()} for run in self.runs]
+        return [(paths, set(map(get_holding_file, paths))) for paths in by_run]
+
+    @cached_property
+    def _logged_members(self) -> dict[str, list[Video]]:
+        members = defaultdict[str, list[Video]](list)
+        for video in self.run_log.list_logged_videos(self.provenance):
+            archive = get_holding_file(video.path)
+            if archive != video.path:
+                members[archive].append(video)
+        return members
+
+    def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
+        """Return None for a video that no longer counts, or that is among those `seen`, to which it is added."""
+        saved_video = index.get_by_path(video.path, video.segment, video.id)
+        if saved_video is None and run.folders and not is_remote(video.path):
+            address = local_address(to_local_path(video.path), run.folders)
+            saved_video = index.get_by_path(address, video.segment, video.id)
+        if saved_video is None:
+            return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
+        if (saved_video, video.id) in seen:
+            return None
+        seen.add((saved_video, video.id))
+        outputs = [output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label]
+        if video.id is not None:
+            outputs = [output for output in outputs if output.entry.stem == video.id]
+        if not outputs and saved_video.path != video.path and self._is_obsolete(video, run, index):
+            return None
+        return ExpectedVideo(video, run, saved_video, outputs)
+
+    def iter_unlogged_videos(self, index: VideoIndex, names: Iterable[str]) -> Iterator[ExpectedVideo]:
+        """If a list was streamed, yield the videos that have outputs of this model, under none of these names.
+
+        Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
+        """
+        run = next((run for run in self.runs if run.videos is None), None)
+        if run is None:
+            return
+        seen = set(names)
+        unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in seen]
+        for saved_video in index.listing.list_videos(unseen):
+            outputs = [
+                output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label
+            ]
+            if outputs and seen.isdisjoint(output.name for output in outputs):
+                times = segment_as_json(saved_video.segment) or {}
+                start, end = times.get("start_seconds"), times.get("end_seconds")
+                video = Video(saved_video.path, start, end, outputs[0].name.rpartition("/")[2])
+                yield ExpectedVideo(video, run, saved_video, outputs, is_listed=False)
+
+    def is_total_known(self, num_videos: int) -> bool:
+        """Return False if a streamed list was not read to its end, and no later run had all `num_videos` videos."""
+        for run in self.runs:
+            if run.num_videos is None:
+                return False
+            if run.num_videos >= num_videos:
+                return True
+        return True
+
+    def _is_obsolete(self, video: Video, run: RunMetadata, index: VideoIndex) -> bool:
+        """Return whether an input without outputs no longer counts: it was deleted or mistyped, or is a folder."""
+        if is_remote(video.path):
+            return False
+        path = to_local_path(video.path)
+        if os.path.isdir(path):  # noqa: PTH112  # refused as a folder of frames, and then searched for videos
+            return index.has_videos_below(path) and not _is_finished(self.get_latest_outcome(video))
+        if os.path.lexists(path) or source_exists(path):
+            return False
+        was_found = any(relative_parent(folder, video.path) is not None for folder in run.folders)
+        if was_found and run is not self.runs[0]:
+            return True
+        later_runs = takewhile(lambda other: other is not run, self.runs)
+        return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
+
+
+def _find_at_path(
+    video: Video,
+    run: RunMetadata,
+    index: VideoIndex,
+    addresses: LocalAddresses,
+    is_finished: Callable[[SavedOutput, RunMetadata], bool],
+) -> SavedOutput | None:
+    """Return a finished output that has recorded a video's path, time range and ID."""
+    lookup = index.listing.lookup
+    positions = lookup.find_recorded_path(video.path)
+    if not positions and not URL_PREFIX.match(video.path):
+        positions = lookup.find_recorded_path(addresses.get(video.path))
+    segment_key = get_segment_key(video.segment) if video.is_part else ""
+    for position in positions:
+        output = index.listing.outputs[position]
+        entry = output.entry
+        is_match = entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem)
+        if is_match and is_finished(output, run):
+            return output
+    return None
+
+
+def _has_scanned(run: RunMetadata, video: Video) -> bool:
+    """Return whether a run has listed the folder that a video would be in."""
+    subfolders = [relative_parent(folder, video.path) for folder in run.folders]
+    if run.settings.recursive:
+        return any(subfolder is not None for subfolder in subfolders)
+    return "." in subfolders
+
+
+def _is_finished(outcome: LoggedOutcome | None) -> bool:
+    return outcome is not None and outcome.status != "failed"
+
+
+def list_run_groups(run_log: RunLog) -> list[RunGroup]:
+    """Group the registered runs, latest first. Raises OutputError if there are none."""
+    groups: dict[str, RunGroup] = {}
+    for run in run_log.list_runs():
+        settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
+        for provenance in run.features:
+            key = json.dumps([provenance.feature, provenance.get_compared_settings(), settings], sort_keys=True)
+            groups.setdefault(key, RunGroup(provenance, run_log)).runs.append(run)
+    return list(groups.values())
+
+
+def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:
+    """Return the latest name other than its feature that a run was given for each model, by `model_label`."""
+    names: dict[str, str] = {}
+    for group in groups:
+        for run in group.runs:
+            for name, provenance in zip(run.names, run.features, strict=False):
+                if name != provenance.feature:
+                    names.setdefault(provenance.model_label, name)
+    return names

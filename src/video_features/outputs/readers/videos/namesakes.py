@@ -1,0 +1,96 @@
+"""Finds the outputs of other videos with the same file name, for a lookup that does not list the output folder.
+
+    clip/ViT-B_32/a_clip.json         run1/a.mp4, which came first
+    clip/ViT-B_32/run2/a_clip.json    run2/a.mp4, its namesake
+
+The answer may be incomplete where a complete one would slow down every load.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import posixpath
+from collections import Counter
+from pathlib import Path
+
+from ...._utils.logs import log_and_ignore
+from ....errors import OutputError
+from ....storage.paths.locations import Location
+from ....storage.paths.member_paths import split_member_path
+from ...formats import SIDECAR_SUFFIX
+from ..base import SavedOutput
+from ..layouts.discovery import list_outputs
+from ..layouts.sidecar_outputs import SidecarOutput, read_sidecar
+from .video_names import is_sample_key
+
+log = logging.getLogger(__name__)
+
+LEAF_FOLDER_LINKS = 2  # its name and `.`; file systems that do not count subfolders report 1
+LARGE_FOLDER_FILES = 1000  # a folder with more is searched once per process
+MAX_RELISTED_VIDEOS = 50
+
+_large_folders: dict[Path, dict[str, str]] = {}
+_member_name_counts: dict[Path, Counter[str]] = {}
+
+
+def find_namesake(output: SavedOutput) -> SavedOutput | None:
+    """Return an output with the same stem in a subfolder of an output's folder. Object storage is not searched."""
+    if not isinstance(output, SidecarOutput) or output.folder.local_path is None:
+        return None
+    with log_and_ignore((OSError, OutputError), log, "Cannot look for other videos named %s", output.name):
+        subfolder_name = _find_nested_sidecars(Path(output.folder.local_path)).get(output.sidecar_name)
+        if subfolder_name is not None:
+            subfolder = output.folder.get_subfolder(subfolder_name)
+            entry = read_sidecar(subfolder, output.sidecar_name)
+            return None if entry is None else SidecarOutput(entry, subfolder, output.format)
+    return None
+
+
+def _find_nested_sidecars(folder: Path) -> dict[str, str]:
+    """Return, for the name of each sidecar file in the subfolders, one subfolder that has it."""
+    if folder in _large_folders:
+        return _large_folders[folder]
+    if folder.stat().st_nlink == LEAF_FOLDER_LINKS:
+        return {}
+    subfolders: dict[str, str] = {}
+    num_files = 0
+    for parent, _, names in os.walk(folder):
+        num_files += len(names)
+        if parent != str(folder):
+            subfolder = Path(parent).relative_to(folder).as_posix()
+            subfolders.update({name: subfolder for name in names if name.endswith(SIDECAR_SUFFIX)})
+    if num_files > LARGE_FOLDER_FILES:
+        _large_folders[folder] = subfolders
+    return subfolders
+
+
+def fits_other_members(root: Location, name: str, path: str) -> bool:
+    """Return whether a name of the member at `path` also fits others that `find_namesake` would miss.
+
+    Those are further views of a WebDataset sample, and `clips/a` in another archive. A large folder is listed once.
+    """
+    is_plain_name = "/" not in name and "." not in Path(path).stem
+    names = _list_member_names(path)
+    if not isinstance(root, Path) or is_plain_name or not names:
+        return False
+    if is_sample_key(name, path):  # with -r, it may start with the archive's folders
+        name = min(names, key=len)
+    if name not in names:
+        return False
+    counts = _member_name_counts.get(root.absolute())
+    if counts is None:
+        paths = {output.entry.path for output in list_outputs(root)}
+        counts = Counter(name for path in paths for name in _list_member_names(path))
+        if len(paths) > MAX_RELISTED_VIDEOS:
+            _member_name_counts[root.absolute()] = counts
+    return counts[name] > 1
+
+
+def _list_member_names(path: str) -> set[str]:
+    """Return `clips/a.left.mp4`, `clips/a.left` and `clips/a` for such a member, and nothing for a plain file."""
+    member = split_member_path(path)
+    if member is None:
+        return set()
+    folder, file_name = posixpath.split(member.name)
+    return {member.name, posixpath.splitext(member.name)[0], posixpath.join(folder, file_name.partition(".")[0])}

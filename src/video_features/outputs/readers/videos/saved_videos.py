@@ -1,0 +1,543 @@
+"""Groups outputs by video, and finds out where each video is now.
+
+    outputs                         saved sources                    videos
+    clip/a.npy, shots/a.npy   ──►   /old/a.mp4  (gone)        ─┐
+    clip/holiday.npy          ──►   /new/holiday.mp4,          ├─►   /new/holiday.mp4, with its clip and the shots of a
+                                    formerly /old/a.mp4       ─┘
+
+Nothing is written here. `extract` records that a video has moved, and `prune` removes outputs.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import cache, cached_property, partial
+from pathlib import Path
+
+from ....errors import MediaError, is_access_error
+from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
+from ....media.identification.identity import identify
+from ....media.sources.source_paths import stat_source
+from ....media.timeline.segments import Segment
+from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
+from ....storage.paths.locations import is_http_url, is_remote
+from ....storage.paths.member_paths import split_member_path
+from ....storage.paths.spellings import StoredSpellings, fold_name
+from ....weights.digests import get_file_digests
+from ...legacy_fingerprints import LegacyFingerprints
+from ...provenance import Provenance, SourceMetadata
+from ..base import SavedOutput
+
+log = logging.getLogger(__name__)
+
+
+class FileState(Enum):
+    """What is at a path now, compared with the file that an output has recorded."""
+
+    PRESENT = auto()
+    REPLACED = auto()  # other content
+    MISSING = auto()
+    UNKNOWN = auto()  # a URL or an array, a denied permission, an I/O error
+
+
+@dataclass(eq=False, repr=False)
+class SavedVideo:
+    """A video with saved features, or a time range of a video that was extracted by itself.
+
+    Attributes:
+        path: Where the video is now or, if it is missing, where it was last. A URL has no credentials. Outputs without
+            metadata only give their name.
+        segment: The time range that was extracted, or None for the entire video.
+        is_missing: Whether the file is gone. URLs are not checked.
+        outputs: One output for each feature and model, by a label such as `clip ViT-B/32`.
+    """
+
+    path: str
+    segment: Segment | None
+    is_missing: bool
+    outputs: dict[str, SavedOutput] = field(default_factory=dict)
+    all_outputs: list[SavedOutput] = field(default_factory=list)  # also other formats, settings and names
+    former_outputs: list[SavedOutput] = field(default_factory=list)  # under former names; others have replaced them
+    sources: list[SavedSource] = field(default_factory=list)  # the current one first
+
+    def __repr__(self) -> str:
+        return f"SavedVideo(name={self.name!r}, path={self.path!r}, features={list(self.outputs)})"
+
+    @property
+    def name(self) -> str:
+        """The output name, or ID: `a` for `a.mp4`, or `folder/a` if the outputs keep the folders of the videos."""
+        return self.all_outputs[0].name
+
+    @property
+    def former_names(self) -> set[str]:
+        """The output names that the video got before it was renamed."""
+        if len(self.sources) < 2:
+            return set()
+        former = {output.name for source in self.sources if source.is_former for output in source.outputs}
+        return former - {output.name for source in self.sources if not source.is_former for output in source.outputs}
+
+    @property
+    def former_paths(self) -> list[str]:
+        """Where the video was before it was moved or renamed."""
+        paths = (path for source in self.sources for path in source.metadata.known_paths)
+        return [path for path in dict.fromkeys(paths) if path != self.path]
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the file has other content than at extraction. A file with a new modification time is read, once."""
+        return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
+
+    @property
+    def looks_changed(self) -> bool:
+        """Like `is_changed`, judged by the size and a few kilobytes."""
+        return any(source.state is FileState.REPLACED for source in self.sources if not source.is_former)
+
+    @property
+    def file_key(self) -> Hashable:
+        """Equal for the time ranges of one file."""
+        return get_file_key(self.all_outputs[0]) if self.all_outputs else self.path
+
+
+@dataclass(eq=False)
+class SavedSource:
+    """One state of a file, as some outputs have recorded it, and the `path` at which that file is now."""
+
+    metadata: SourceMetadata
+    outputs: list[SavedOutput]
+    path: str = ""
+    is_missing: bool = False
+    is_former: bool = False  # the video has moved on, and other outputs have its current path
+    row_name: str = ""  # the ID, if several rows of a list name this file, and a model has read other cells in each
+
+    @cached_property
+    def state(self) -> FileState:
+        """What was at `path` when this was first asked, judged by the size, the time and a few kilobytes."""
+        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata)
+
+    @cached_property
+    def verified_state(self) -> FileState:
+        """Like `state`, but a file with a new modification time is read in full."""
+        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata, in_full=True)
+
+    @property
+    def is_gone(self) -> bool:
+        return self.state in (FileState.MISSING, FileState.REPLACED)
+
+
+def get_file_key(output: SavedOutput) -> Hashable:
+    """Return a value that is equal for all outputs of one file in an `OutputIndex`, whatever their time ranges."""
+    metadata = output.stored_metadata.source if output.stored_metadata else None
+    has_own_name = metadata is None or (metadata.segment is None and _is_named_by_id(metadata))
+    return (output.source, output.name.rpartition("/")[2]) if has_own_name else output.source
+
+
+def get_fingerprint(path: str) -> Fingerprint | None:
+    """Return the fingerprint of a local file or image folder, or None if there is no such video."""
+    try:
+        return None if is_remote(path) else Fingerprint(identify(path))
+    except MediaError:
+        return None
+
+
+def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False) -> FileState:
+    """Compare the file at a path with a saved source. If their sizes and times are equal, that takes one `stat`.
+
+    Otherwise samples are compared and, with `in_full`, the SHA-256.
+    """
+    if not metadata.is_local:
+        return FileState.UNKNOWN
+    if is_unchanged_at(path, metadata):
+        return FileState.PRESENT
+    try:
+        stat_source(path)  # unlike `identify`, this distinguishes a missing file from an invalid one
+        is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
+    except (OSError, ValueError, MediaError) as error:
+        may_be_behind_damage = isinstance(error, MediaError) and split_member_path(path) is not None
+        if is_access_error(error) or may_be_behind_damage:
+            log.debug("%s cannot be compared with its outputs: %s", path, error)
+            return FileState.UNKNOWN
+        return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
+    return FileState.PRESENT if is_same else FileState.REPLACED
+
+
+def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
+    """Raises OSError or MediaError if the file cannot be read."""
+    if file.size_bytes != metadata.size_bytes:
+        return False
+    if is_unchanged(metadata, file):  # a folder of frames
+        return True
+    if metadata.sample_digest is None:
+        return may_have_kept_time(metadata, file)
+    is_same = metadata.sample_digest == file.sample_digest
+    if is_same and in_full:
+        path = Path(file.identity.address)
+        if metadata.sha256 is None or file.identity.packed is not None or not path.is_file():
+            is_same = is_same_content(metadata, file)
+        else:
+            is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256
+    if file.error is not None:
+        raise file.error
+    return is_same
+
+
+def split_path(path: str) -> list[str]:
+    """Return the folders and the name in a path of any operating system."""
+    return [part for part in re.split(r"[/\\]", path) if part not in ("", ".")]
+
+
+def get_relative_location(output: SavedOutput) -> str | None:
+    """Return where an output's video is if both were moved together."""
+    relative = output.metadata.source.relative_path
+    folder = output.local_folder
+    return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
+
+
+def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFingerprints) -> list[SavedVideo]:
+    """Return the videos of some outputs. `SavedVideo.outputs` is not filled in yet.
+
+    Args:
+        positions: The outputs, with their positions in the listing. Those of a moved video are replaced by ones with
+            its current path, which are added here.
+    """
+    sources: dict[Hashable, SavedSource] = {}
+    without_metadata: dict[str, SavedVideo] = {}
+    with_rows = _find_videos_with_several_rows(positions)
+    for output in positions:
+        if output.stored_metadata is None:
+            video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
+            video.all_outputs.append(output)
+            continue
+        metadata = output.stored_metadata.source
+        row_name = output.entry.stem if (metadata.path, metadata.segment) in with_rows else ""
+        name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else row_name
+        key = metadata.path, metadata.segment, metadata.size_bytes, metadata.modified_ns, name
+        if key not in sources:
+            sources[key] = SavedSource(metadata, [], row_name=row_name)
+        elif len(metadata.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
+            sources[key].metadata = metadata
+        sources[key].outputs.append(output)
+    _SourceLocator(sources.values(), fingerprints).locate_all()
+    videos = _merge_sources(list(sources.values()))
+    for video in videos:
+        for source in video.sources:
+            _add_outputs(video, source, positions)
+    return [*videos, *without_metadata.values()]
+
+
+def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
+    """Return the paths and time ranges whose outputs differ by ID, as for each question about one video."""
+    first_columns: dict[Hashable, dict[str, str]] = {}
+    found = set()
+    for output in outputs:
+        source = None if output.stored_metadata is None else output.stored_metadata.source
+        if source is not None and source.columns:
+            video = source.path, source.segment
+            if first_columns.setdefault((video, output.model_label), source.columns) != source.columns:
+                found.add(video)
+    return found
+
+
+def _is_named_by_id(metadata: SourceMetadata) -> bool:
+    """Equal arrays may be two samples of a dataset, and two URLs may differ only in the query, which is not saved."""
+    return not metadata.is_local and (is_http_url(metadata.path) or not is_remote(metadata.path))
+
+
+class _SourceLocator:
+    """Sets `path` and `is_missing` of saved sources."""
+
+    def __init__(self, sources: Iterable[SavedSource], fingerprints: LegacyFingerprints) -> None:
+        self._sources = list(sources)
+        self._saved_paths = {source.metadata.path for source in self._sources}
+        self._fingerprints = fingerprints
+        # A cached method would form a reference cycle, which keeps shards open until the next garbage collection.
+        self._list_moved_folders = cache(partial(_find_moved_folders, cache(os.path.isdir)))
+
+    def locate_all(self) -> None:
+        for source in self._sources:
+            if source.metadata.is_local:
+                self._locate(source)
+            else:
+                source.path = source.outputs[0].source
+        self._move_to_links()
+        self._follow_respellings()
+
+    def _follow_respellings(self) -> None:
+        """Where letter case is ignored, `a.mp4` still opens after a rename to `A.mp4`. It is not a second file."""
+        by_folded_path = defaultdict[str, list[SavedSource]](list)
+        for source in self._sources:
+            if source.metadata.is_local and not source.is_missing:
+                by_folded_path[fold_name(source.path)].append(source)
+        spellings = StoredSpellings()
+        for sources in by_folded_path.values():
+            if len({source.path for source in sources}) == 1:
+                continue
+            for source in sources:
+                stored_path = spellings.get(source.path)
+                if stored_path == source.path:
+                    continue
+                successors = [
+                    other
+                    for other in sources
+                    if other.path == stored_path and is_same_content(source.metadata, other.metadata)
+                ]
+                if successors:
+                    source.is_missing = True
+                else:
+                    source.path = stored_path
+                for other in successors:
+                    former_paths = dict.fromkeys([*(other.metadata.former_paths or ()), source.path])
+                    other.metadata = replace(other.metadata, former_paths=list(former_paths))
+
+    def _move_to_links(self) -> None:
+        """Legacy outputs of a link have its target's path. They join the outputs of that name that have the link's."""
+        by_state = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
+        for source in self._sources:
+            if source.metadata.is_local and not source.is_missing:
+                for output in source.outputs:
+                    state = output.name, source.metadata.size_bytes, source.metadata.modified_ns
+                    by_state[state].setdefault(source.path, []).append(source)
+        for by_path in by_state.values():
+            if len(by_path) > 1:
+                for path in by_path:
+                    target = os.path.realpath(path)
+                    if fold_name(target) != fold_name(path):  # on Windows, `realpath` also corrects the case
+                        for source in by_path.get(target, ()):
+                            source.path = path
+
+    def _locate(self, source: SavedSource) -> None:
+        """Look beside the outputs, in case both were moved, then at the recorded paths, then in moved folders."""
+        source.path = source.metadata.path
+        output = source.outputs[0]
+        if source.metadata.sample_digest is None:
+            source.metadata = self._fingerprints.complete(source.metadata)
+        beside_outputs = get_relative_location(output)
+        if beside_outputs not in (None, source.path) and self._try_path(source, str(beside_outputs)):
+            return
+        if _exists(source.path):
+            return
+        # The outputs follow a copy of their video, which may be deleted before the original.
+        if any(self._try_path(source, path) for path in reversed(source.metadata.former_paths or ())):
+            return
+        folder, _, name = source.path.replace("\\", "/").rpartition("/")
+        moved_folders = self._list_moved_folders(folder, output.local_folder)
+        source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
+
+    def _try_path(self, source: SavedSource, path: str) -> bool:
+        """Move the source to `path` if its file is there, and return whether it is."""
+        if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
+            return False
+        if get_file_state(path, source.metadata) is not FileState.PRESENT:
+            return False
+        source.path = path
+        return True
+
+    def _is_known_move(self, source: SavedSource, path: str) -> bool:
+        """Return whether other outputs of this name have recorded `path` since the video moved there."""
+        return source.outputs[0].name in self._names_by_path[path]
+
+    @cached_property
+    def _names_by_path(self) -> dict[str, set[str]]:
+        names = defaultdict[str, set[str]](set)
+        for source in self._sources:
+            names[source.metadata.path].update(output.name for output in source.outputs)
+        return names
+
+
+def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, output_folder: str | None) -> list[Path]:
+    """Return where a folder may be if it moved with outputs that have no current relative path.
+
+    For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
+    """
+    if output_folder is None or is_folder(folder):
+        return []
+    parts = split_path(folder)
+    candidates = []
+    for parent in Path(output_folder).parents:
+        candidates.append(parent)
+        for start in range(len(parts)):
+            if is_folder(f"{parent}/{parts[start]}"):  # cached for all folders of an archive
+                moved = parent.joinpath(*parts[start:])
+                if is_folder(moved):
+                    candidates.append(moved)
+    if parts:
+        candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
+    return candidates
+
+
+def _exists(path: str) -> bool:
+    """A path that cannot be checked, for lack of permission or of a connection, does not count as missing."""
+    try:
+        stat_source(path)
+    except (OSError, ValueError) as error:
+        return is_access_error(error)
+    return True
+
+
+def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
+    """Return one video for each file, with the sources that recorded it under former names or at other times."""
+    successors = _follow_moves(sources)
+    at_path: dict[tuple[str, Segment | None], list[SavedVideo]] = {}
+    video_of: dict[SavedSource, SavedVideo] = {}
+    for source in sources:
+        if source in successors:
+            continue
+        candidates = at_path.setdefault((source.path, source.metadata.segment), [])
+        for video in candidates:
+            if any(_is_same_video(other, source) for other in video.sources):
+                break
+        else:
+            video = SavedVideo(source.path, source.metadata.segment, source.is_missing)
+            candidates.append(video)
+        video.sources.append(source)
+        video_of[source] = video
+    videos = [video for candidates in at_path.values() for video in candidates]
+    for video in videos:
+        if len(video.sources) > 1:
+            video.sources.sort(key=lambda source: source.is_gone)
+    for source, successor in successors.items():
+        source.is_former = True
+        video_of[successor].sources.append(source)
+    return videos
+
+
+def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
+    """Compare two sources at one path. A program may save many videos under one temporary path, each with an ID."""
+    if not {output.name for output in first.outputs}.isdisjoint(output.name for output in second.outputs):
+        return True
+    if first.row_name != second.row_name:
+        return False
+    return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
+
+
+def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
+    """Add a source's outputs to its video, with the video's current path.
+
+    Those under a former name stay current unless the feature was extracted again under the new name.
+    """
+    replacing = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
+    for listed in source.outputs:
+        output = listed
+        if source.metadata.path != video.path and source.metadata.is_local:
+            former_paths = [path for path in listed.metadata.source.known_paths if path != video.path]
+            output = listed.with_paths(video.path, former_paths)
+            positions[output] = positions[listed]
+        if replacing and _get_file_kind(output) in replacing:
+            video.former_outputs.append(output)
+        else:
+            video.all_outputs.append(output)
+
+
+def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
+    """Of one video's outputs that differ only in their format or name, keep the first."""
+    kinds: dict[Hashable, SavedOutput] = {}
+    for output in outputs:
+        kinds.setdefault(_get_output_kind(output) if output.stored_metadata else output, output)
+    return list(kinds.values())
+
+
+def _get_file_kind(output: SavedOutput) -> Hashable:
+    """Equal for outputs with the same values in the same format."""
+    return _get_output_kind(output), output.suffix
+
+
+def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
+    """Of two outputs of one content, return whether the first holds all that the other does."""
+    one, two = output.metadata, other.metadata
+    if not one.source.has_segment(two.source.segment) or one.source.segments != two.source.segments:
+        return False
+    if one.source.columns != two.source.columns or one.provenance.is_approximation_of(two.provenance):
+        return False
+    return _get_output_kind(output) == _get_output_kind(other) and output.contents >= other.contents
+
+
+def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
+    """Equal for outputs of one feature with the same settings and weights."""
+    return describe_settings(output.metadata.provenance)
+
+
+def describe_settings(provenance: Provenance) -> tuple[str, str]:
+    return provenance.feature, str(sorted(provenance.get_compared_settings().items()))
+
+
+def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
+    """Give the sources that are gone the path to which `extract` has seen their file move.
+
+    Returns:
+        `{source that is gone: the source that has the same time range under the current path}`.
+    """
+    successors = {}
+    for group in _iter_linked_sources(sources):
+        group.sort(key=lambda source: (source.is_gone, -len(source.metadata.known_paths)))
+        current = group[0]  # preferably one that exists, and then the one that has moved most often
+        by_segment: dict[tuple[Segment | None, str], SavedSource] = {}
+        for source in group:
+            if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
+                continue
+            successor = by_segment.setdefault((source.metadata.segment, source.row_name), source)
+            if source.is_gone and successor is not source:
+                successors[source] = successor
+            elif source.is_gone:  # a time range that was not extracted again follows its file
+                source.path, source.is_missing, source.state = current.path, current.is_missing, current.state
+    return successors
+
+
+def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
+    """Another name and another time suggest two IDs of one video, each deleted after extraction, not a rename."""
+    return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
+
+
+def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
+    """Yield the groups of sources with the same content that are connected by a path that they had."""
+    moved = [source for source in sources if source.metadata.former_paths]
+    if not moved:
+        return
+    by_path = defaultdict[str, list[SavedSource]](list)
+    for source in sources:
+        for path in {*source.metadata.known_paths, source.path}:
+            by_path[path].append(source)
+    links = defaultdict[SavedSource, list[SavedSource]](list)
+    for source in moved:
+        for path in source.metadata.former_paths or ():
+            for other in by_path.get(path, ()):
+                if other is not source and may_be_same_content(source.metadata, other.metadata):
+                    links[source].append(other)
+                    links[other].append(source)
+    seen = set[SavedSource]()
+    for first in links:
+        group = []
+        pending = [first]
+        while pending:
+            source = pending.pop()
+            if source not in seen:
+                seen.add(source)
+                group.append(source)
+                pending += links[source]
+        if group:
+            yield group
+
+
+def choose_outputs(
+    videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
+) -> dict[str, tuple[SavedOutput, SavedOutput]]:
+    """Fill in `SavedVideo.outputs`. Of several outputs of one model, that whose settings rank first is chosen.
+
+    Returns:
+        By label, an example of a chosen output and of one that was left out because it has other settings.
+    """
+    examples = {}
+    for video in videos:
+        for output in video.all_outputs:
+            label = output.model_label
+            if video.outputs.setdefault(label, output) is output or not video.sources:
+                continue
+            chosen, other = sorted([video.outputs[label], output], key=lambda item: get_rank(item.metadata.provenance))
+            video.outputs[label] = chosen
+            if _get_output_kind(chosen) != _get_output_kind(other):
+                examples[label] = chosen, other
+    return examples

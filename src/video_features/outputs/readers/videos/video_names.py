@@ -1,0 +1,406 @@
+"""`VideoNames`: the one rule for which saved video, or which of some files, a path or an ID means.
+
+The first of these that matches decides. For a video at `/data/day1/a.mp4` with the output name `a`:
+
+    its path                     /data/day1/a.mp4, also relative or through a link
+    an output name               a, also the name before a rename, and with the video's suffix
+    a former path                /old/day1/a.mp4
+    the end of its path          day1/a.mp4, a.mp4, day1/a; then the end of a former path
+    another suffix               a.mkv
+    a WebDataset key             a, for 0.tar/a.video.mp4
+    a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
+
+A path at which there is a different file never matches by its name. Nor does `D:\\day2\\a.mp4` if `day2` is a folder of
+other videos, if there is a file `/data/day2/a.mp4`, or if the same table has `D:\\day1\\a.mp4`. `train/a.mp4` never
+means `val/a.mp4`. A member of an archive also has the paths that unpacking would give it.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import posixpath
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import PurePath
+from unicodedata import normalize
+from urllib.parse import unquote
+
+from ....errors import SettingsError
+from ....media.identification.fingerprint import Fingerprint, may_be_same_content
+from ....media.timeline.segments import Segment
+from ....media.video_spec import TIME_RANGE_PATTERN
+from ....storage.paths.locations import (
+    URL_PREFIX,
+    absolute_path,
+    canonical_location,
+    display_location,
+    is_http_url,
+    is_remote,
+    local_address,
+    to_local_path,
+)
+from ....storage.paths.member_paths import get_sample_path, list_unpacked_paths
+from ...provenance import SourceMetadata
+from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
+
+SPLIT_NAME = re.compile(r"(train|val|test)(ing|id|idation)?[_-]?(videos?|sets?|splits?|\d*)")
+
+VideosByName = dict[str, list[SavedVideo]]
+
+
+@dataclass(frozen=True)
+class Match:
+    """The videos that a name may mean.
+
+    Attributes:
+        is_exact: Whether the name is their path or output name, so that no other output of the folder matches better.
+        is_foreign: Whether the name is a path that shares only its end with theirs.
+        namesake: Another video whose path also ends with the name, and which only has a different output name.
+    """
+
+    videos: list[SavedVideo]
+    is_exact: bool = False
+    is_foreign: bool = False
+    namesake: SavedVideo | None = None
+
+    def check_unambiguous(self, name: str) -> None:
+        """Raise SettingsError if the videos are not all of one file."""
+        files = list({video.file_key: video for video in self.videos}.values())
+        if len(files) > 1:
+            first, second = files[:2]
+            pair = (first.name, second.name) if first.path == second.path else (first.path, second.path)
+            raise SettingsError(f"{display_location(name)} may be {' or '.join(sorted(pair))}; use one of these paths")
+
+
+class VideoNames:
+    """Looks up videos by name. Each lookup table is built when it is first needed."""
+
+    def __init__(self, videos: Sequence[SavedVideo]) -> None:
+        self._videos = videos
+        self._endings: dict[tuple[int, bool], VideosByName] = {}
+        self._key_endings: dict[int, VideosByName] = {}
+
+    def match_all(self, names: Iterable[str]) -> dict[str, Match]:
+        """Match the names of one table, which may rule each other out."""
+        matches = {name: self.match(name) for name in dict.fromkeys(names)}
+        foreign = [name for name, match in matches.items() if match.is_foreign]
+        if foreign:
+            listed = {tuple(_split_name(name)) for name in matches}
+            for name in foreign:
+                videos = [video for video in matches[name].videos if not _has_better_name(video, name, listed)]
+                matches[name] = Match(videos, is_foreign=bool(videos))
+        return matches
+
+    def match(self, name: str) -> Match:
+        """Return the videos that match best. `a.mp4 [1-3 s]` is a time range that was extracted by itself."""
+        time_range = TIME_RANGE_PATTERN.fullmatch(name)
+        if time_range is None or name in self._by_output_name:
+            return self._match_path(name)
+        match = self._match_path(time_range[1])
+        wanted = float(time_range[2]), float(time_range[3] or math.inf)
+        videos = [video for video in match.videos if all(map(math.isclose, wanted, _get_time_range(video)))]
+        return Match(videos, match.is_exact and bool(videos), match.is_foreign)
+
+    def match_recorded(self, path: str) -> list[SavedVideo]:
+        """Return the videos at an absolute path or a URL or, unless another file is there, those that have left it."""
+        if path in self._by_path:  # without resolving links
+            return _without_stale_videos(self._by_path[path])
+        paths = _list_absolute_forms(path)
+        if videos := _look_up(self._by_path, paths):
+            return _without_stale_videos(videos)
+        file = get_fingerprint(path)
+        return [video for video in _look_up(self._by_former_path, paths) if file is None or _may_be_file(video, file)]
+
+    def _match_path(self, name: str) -> Match:
+        paths = _list_absolute_forms(name)
+        if videos := _look_up(self._by_path, paths):
+            return Match(_without_stale_videos(videos), is_exact=True)
+        file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+        if file is not None and (videos := self._find_links(file)):
+            return Match(videos)
+        for match in self._iter_matches(name, paths, is_file=file is not None):
+            videos = [video for video in match.videos if file is None or _may_be_file(video, file)]
+            if match.is_foreign and file is None:
+                if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
+                    break
+                videos = [
+                    video
+                    for video in videos
+                    if not _has_better_file(video, name) and not self._is_in_sibling(video, name)
+                ]
+            if videos and match.is_exact and file is None:
+                videos = self._find_owner_of_key(name, videos[0]) or videos
+                return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
+            if videos:
+                return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
+        return Match([])
+
+    def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
+        """`KEY` means `KEY.mp4`, even if legacy outputs have given that name to `KEY.left.mp4`."""
+        if not is_sample_key(name, video.path):
+            return []
+        sample = get_sample_path(video.path)
+        views = self._match_key(_split_name(name)[-1:])
+        return [view for view in views if get_sample_path(view.path) == sample and not is_sample_key(name, view.path)]
+
+    def _match_key(self, parts: list[str]) -> list[SavedVideo]:
+        return self._get_key_endings(len(parts)).get("/".join(parts), [])
+
+    def _find_namesake(self, name: str, videos: list[SavedVideo]) -> SavedVideo | None:
+        parts = _split_name(name)
+        fitting = self._get_endings(len(parts), is_former=False).get("/".join(parts), [])
+        if is_sample_key(name, videos[0].path):
+            fitting = fitting + self._match_key(parts)
+        if len(fitting) < 2 or videos[0] not in fitting:  # an ID that the user chose is not a file name
+            return None
+        paths = {video.path for video in videos}
+        return next((video for video in fitting if video.path not in paths), None)
+
+    def _find_links(self, file: Fingerprint) -> list[SavedVideo]:
+        """Return the videos at the first path that is a link to a file, or to the same target."""
+        candidates = self._by_size_and_time.get((file.size_bytes, file.modified_ns), [])
+        target = os.path.realpath(file.identity.address)
+        links = [video for video in candidates if os.path.realpath(video.path) == target]
+        first = min((video.path for video in links), default=None)
+        return [video for video in links if video.path == first]
+
+    def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
+        """Yield the matches of a name, best first, in the order of the module's docstring. Most have no videos."""
+        displayed = _normalize(display_location(name))
+        yield Match(self._by_output_name.get(displayed, []), is_exact=True)
+        yield Match(self._by_former_output_name.get(displayed, []), is_exact=True)
+        yield Match(_look_up(self._by_former_path, paths))
+        parts = _split_name(name)
+        if not parts:
+            return
+        named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
+        yield Match([video for video in named if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True)
+        yield from self._match_ending(parts)
+        yield Match(named, namesake=self._find_namesake(posixpath.splitext(name)[0], named) if named else None)
+        yield Match(self._match_key(parts))
+        stem = posixpath.splitext(unquote(parts[-1]) if is_http_url(name) else parts[-1])[0]
+        yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])  # no path is known
+        if is_file or not self._is_known_folder(parts):
+            for start in range(1, len(parts)):
+                yield from self._match_ending(parts[start:], is_foreign=True)
+
+    def _match_ending(self, parts: list[str], *, is_foreign: bool = False) -> Iterator[Match]:
+        for is_former in (False, True):
+            yield Match(self._get_endings(len(parts), is_former).get("/".join(parts), []), is_foreign=is_foreign)
+
+    def _is_known_folder(self, parts: list[str]) -> bool:
+        """Return whether `day2/a.mp4` is another video than `day1/a.mp4`, because other videos are in `day2`."""
+        if len(parts) < 2 or parts[-2] not in self._folder_names:
+            return False
+        return not any(match.videos for match in self._match_ending(parts[-2:]))
+
+    def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
+        """Return whether a name leads to another split than a video's, or to a folder of videos beside its own."""
+        parts = _split_name(name)
+        for own in map(_split_name, list_unpacked_paths(video.path)):
+            splits = _list_splits(parts), _list_splits(own[-len(parts) - 1 :])
+            if all(splits) and splits[0].isdisjoint(splits[1]):
+                return True
+            index = _find_differing_folder(parts, own)
+            if index is not None and parts[index] not in own:
+                beside, below = (*own[:index], parts[index]), (*own[: index + 1], parts[index])
+                if beside in self._folders or below in self._folders:
+                    return True
+        return False
+
+    @cached_property
+    def _parents(self) -> set[tuple[str, ...]]:
+        return {tuple(_split_name(path)[:-1]) for video in self._videos for path in list_unpacked_paths(video.path)}
+
+    @cached_property
+    def _folders(self) -> set[tuple[str, ...]]:
+        return {parent[: depth + 1] for parent in self._parents for depth in range(len(parent))}
+
+    @cached_property
+    def _folder_names(self) -> set[str]:
+        return {parent[-1] for parent in self._parents if parent}
+
+    @cached_property
+    def _by_path(self) -> VideosByName:
+        return _group_by_name([(video.path, video) for video in self._videos if video.sources])
+
+    @cached_property
+    def _by_size_and_time(self) -> dict[tuple[int | None, int | None], list[SavedVideo]]:
+        groups = defaultdict[tuple[int | None, int | None], list[SavedVideo]](list)
+        for video in self._videos:
+            if video.sources:
+                groups[video.sources[0].metadata.size_bytes, video.sources[0].metadata.modified_ns].append(video)
+        return groups
+
+    @cached_property
+    def _by_former_path(self) -> VideosByName:
+        return _group_by_name([(path, video) for video in self._videos for path in video.former_paths])
+
+    @cached_property
+    def _by_output_name(self) -> VideosByName:
+        named = ((output.name, video) for video in self._videos for output in video.all_outputs)
+        return _group_by_name([(name, video) for name, video in named if name not in video.former_names])
+
+    @cached_property
+    def _by_former_output_name(self) -> VideosByName:
+        return _group_by_name([(name, video) for video in self._videos for name in video.former_names])
+
+    def _get_endings(self, length: int, is_former: bool) -> VideosByName:
+        """Return the videos by the last `length` parts of their paths, with and without the suffix."""
+        if (length, is_former) not in self._endings:
+            endings = []
+            for video in self._videos:
+                for path in video.former_paths if is_former else [video.path]:
+                    for ending in _list_endings(path, length):
+                        endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
+            self._endings[length, is_former] = _group_by_name(endings)
+        return self._endings[length, is_former]
+
+    def _get_key_endings(self, length: int) -> VideosByName:
+        if length not in self._key_endings:
+            endings = []
+            for video in self._videos:
+                sample = get_sample_path(video.path)
+                if sample is not None:
+                    endings += [(ending, video) for ending in _list_endings(sample, length)]
+            self._key_endings[length] = _group_by_name(endings)
+        return self._key_endings[length]
+
+
+def _list_splits(parts: list[str]) -> set[str]:
+    matches = (SPLIT_NAME.fullmatch(folder.lower()) for folder in parts[:-1])
+    return {match[1] for match in matches if match}
+
+
+def _list_endings(path: str, length: int) -> list[str]:
+    paths = [path] if length == 1 else list_unpacked_paths(path)
+    return ["/".join(one.replace("\\", "/").rsplit("/", length)[-length:]) for one in paths]
+
+
+def is_sample_key(name: str, path: str) -> bool:
+    """Return whether a name is only the WebDataset key of a video, like `a` for `0.tar/a.left.mp4`."""
+    if get_sample_path(path) is None:
+        return False
+    key, dot, _ = posixpath.splitext(_split_name(path)[-1])[0].partition(".")
+    return bool(dot) and _split_name(name)[-1:] == [key]
+
+
+def describe_file(path: str, *other_names: str) -> SavedVideo:
+    """Return a video without outputs, for matching names with a file that need not have been extracted."""
+    source = SavedSource(SourceMetadata(path, former_paths=list(other_names)), [], path)
+    return SavedVideo(path, None, is_missing=False, sources=[source])
+
+
+def list_stems(name: str) -> set[str]:
+    """Return the last part of a path with and without its suffix. Names that may match have one of them in common."""
+    last = "".join(_split_name(name)[-1:])
+    return {last, posixpath.splitext(last)[0]}
+
+
+def list_lookup_names(name: str) -> list[str]:
+    """Return the forms of a name of which each video that it may mean, unless through a link, has the last part."""
+    time_range = TIME_RANGE_PATTERN.fullmatch(name)
+    names = [name] if time_range is None else [name, time_range[1]]
+    last_parts = [part for item in names for part in _split_name(item)[-1:]]
+    return [*names, *last_parts, *map(unquote, last_parts), *_list_absolute_forms(names[-1])]
+
+
+def _split_name(name: str) -> list[str]:
+    return [part for part in split_path(_normalize(display_location(name))) if part != ".."]
+
+
+def _find_differing_folder(first: list[str], second: list[str]) -> int | None:
+    """Return the negative index of the last folder in which two paths differ."""
+    indices = range(-2, -min(len(first), len(second)) - 1, -1)
+    return next((index for index in indices if first[index] != second[index]), None)
+
+
+def _has_better_name(video: SavedVideo, name: str, listed: set[tuple[str, ...]]) -> bool:
+    """Return whether a table also has this name with the video's own folder."""
+    parts = _split_name(name)
+    own = _split_name(video.path)
+    index = _find_differing_folder(parts, own)
+    return index is not None and (*parts[:index], own[index], *parts[index + 1 :]) in listed
+
+
+def _has_better_file(video: SavedVideo, name: str) -> bool:
+    """Return whether a folder beside the video's has a different file that shares more of its path with the name."""
+    parts = _split_name(name)
+    own = _split_name(video.path)
+    index = _find_differing_folder(parts, own)
+    parents = PurePath(video.path).parents
+    if index is None or is_remote(video.path) or len(parents) < -index:
+        return False
+    file = get_fingerprint(str(parents[-index - 1].joinpath(*parts[index:])))
+    return file is not None and not _may_be_file(video, file)
+
+
+def list_likely_output_names(name: str) -> list[str]:
+    """Return the output names to try before the whole folder is listed. Those of time ranges start with the stem."""
+    time_range = TIME_RANGE_PATTERN.fullmatch(name)
+    path = name if time_range is None else time_range[1]
+    file_name = posixpath.basename(display_location(path) if is_remote(path) else to_local_path(path).as_posix())
+    stem = posixpath.splitext(unquote(file_name) if is_http_url(path) else file_name)[0]
+    is_relative = not (URL_PREFIX.match(name) or PurePath(name).anchor or ".." in PurePath(name).parts)
+    names = [name, posixpath.splitext(name)[0]] if is_relative else []
+    return list(dict.fromkeys([*names, stem]))
+
+
+def _normalize(name: str) -> str:
+    """macOS decomposes the accents in file names, and a spreadsheet does not."""
+    return name if name.isascii() else normalize("NFC", name)
+
+
+def _group_by_name(items: list[tuple[str, SavedVideo]]) -> VideosByName:
+    groups = defaultdict[str, list[SavedVideo]](list)
+    for name, video in items:
+        videos = groups[_normalize(name)]
+        if not videos or videos[-1] is not video:
+            videos.append(video)
+    return groups
+
+
+def _look_up(videos: VideosByName, names: list[str]) -> list[SavedVideo]:
+    for name in map(_normalize, names):
+        if name in videos:
+            return videos[name]
+    return []
+
+
+def _list_absolute_forms(name: str) -> list[str]:
+    """Return the forms in which the metadata may have a path."""
+    if is_remote(name):
+        return [display_location(canonical_location(name))]
+    forms = [name]
+    with suppress(OSError, ValueError):  # not a valid path on this system
+        path = os.path.expanduser(to_local_path(name))  # noqa: PTH111
+        forms += [str(absolute_path(path)), local_address(path), os.path.realpath(path)]
+    return forms
+
+
+def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
+    """Of several videos that were at one path at different times, the path means the one that is there now."""
+    if len(videos) == 1:
+        return videos
+    return [video for video in videos if not video.sources[0].is_gone] or videos
+
+
+def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
+    """Return whether a file may be this video. An equal size alone suffices only if the video is missing."""
+    if not video.sources:
+        return True
+    metadata = video.sources[0].metadata
+    if not may_be_same_content(metadata, file):
+        return False
+    is_verified = metadata.sample_digest is not None or metadata.modified_ns in (None, file.modified_ns)
+    return is_verified or video.is_missing
+
+
+def _get_time_range(video: SavedVideo) -> tuple[float, float]:
+    segment = video.segment or Segment()
+    return float(segment.start), math.inf if segment.end is None else float(segment.end)

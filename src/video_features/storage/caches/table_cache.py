@@ -1,0 +1,144 @@
+"""A table in the user's cache folder, which many processes extend without locks, also over NFS.
+
+    sidecars-01798417084332960052-1f3a9c2e.zip      100,000 rows
+    sidecars-01798417099120473310-77b0c1d4.zip      1 row, added later
+
+Each file is written atomically and never changed, and has a JSON member for each column of each batch of rows. A file
+that fails its CRC is ignored. Keys depend on all inputs of their rows, so a row may be lost, but is never wrong.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import shutil
+import time
+import uuid
+import zipfile
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from ..atomic_write import atomic_write, remove_temporary
+
+log = logging.getLogger(__name__)
+
+Row = TypeVar("Row", bound=NamedTuple)
+ROWS_PER_BATCH = 10_000  # bounds the memory for JSON
+MAX_FILES = 32  # then they are merged
+MAX_IDLE_SECONDS = 30 * 24 * 3600  # caches that were not used for this long are deleted
+
+
+class TableCache(Generic[Row]):
+    """Rows of JSON values by their first field, an integer. A later row replaces one with the same key.
+
+    Args:
+        folder: Shared by related tables. Its siblings are deleted when they have been idle for long.
+        name: The start of this table's file names.
+    """
+
+    def __init__(self, folder: Path, name: str, row_type: type[Row]) -> None:
+        self._folder = folder
+        self._name = name
+        self._row_type = row_type
+        self._rows: dict[int, Row] = {}
+        self._unsaved: dict[int, Row] = {}
+        self._files = set[Path]()  # that were read or written
+        self._num_saved = 0  # rows in these files, also replaced and evicted ones
+        self._has_read = False
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def get(self, key: int) -> Row | None:
+        if not self._has_read:
+            self.read_new_files()
+        return self._rows.get(key)
+
+    def add(self, row: Row) -> None:
+        self._rows[row[0]] = self._unsaved[row[0]] = row
+
+    def keep_only(self, keys: Collection[int]) -> None:
+        self._rows = {key: row for key, row in self._rows.copy().items() if key in keys}
+
+    def read_new_files(self) -> None:
+        """Pick up the rows that other processes have saved."""
+        for path in sorted(set(self._folder.glob(f"{self._name}-*.zip")) - self._files):
+            try:
+                rows = self._read_file(path)
+            except FileNotFoundError:  # just merged into another file
+                continue
+            except Exception as error:  # damage can cause an error of any type
+                log.debug("Ignoring the cache file %s: %s", path, error)
+                rows = []
+            self._files.add(path)
+            self._num_saved += len(rows)
+            for row in rows if self._unsaved else ():
+                if self._unsaved.get(row[0]) == row:
+                    self._unsaved.pop(row[0], None)
+            self._rows.update({row[0]: row for row in rows})
+        self._has_read = True
+
+    def save(self) -> None:
+        """Write the new rows. The others are written again only if most saved rows are obsolete, or scattered."""
+        is_obsolete = self._num_saved > 2 * len(self._rows)
+        if not self._unsaved and not is_obsolete:
+            return
+        self.read_new_files()
+        unsaved, self._unsaved = self._unsaved, {}
+        try:
+            if is_obsolete or len(self._files) >= MAX_FILES:
+                replaced, self._files, self._num_saved = self._files, set(), 0
+                self._write_file(list(self._rows.values()))
+                for path in replaced:
+                    remove_temporary(path)
+            else:
+                self._write_file(list(unsaved.values()))
+            self._remove_idle_siblings()
+        except OSError as error:
+            log.debug("The cache %s is not saved: %s", self._folder, error)
+
+    def _read_file(self, path: Path) -> list[Row]:
+        rows: list[Row] = []
+        fields = self._row_type._fields
+        with zipfile.ZipFile(path) as archive:
+            for batch in range(len(archive.namelist()) // len(fields)):
+                columns = [_decode_column(archive.read(f"{batch}/{name}")) for name in fields]
+                rows += map(self._row_type._make, zip(*columns, strict=True))
+        return rows
+
+    def _write_file(self, rows: Sequence[Row]) -> None:
+        if not rows:
+            return
+        self._folder.mkdir(0o700, parents=True, exist_ok=True)  # other users may have no access to what is cached
+        path = self._folder / f"{self._name}-{time.time_ns():020}-{uuid.uuid4().hex[:8]}.zip"
+        with atomic_write(path) as temporary, zipfile.ZipFile(temporary, "w") as archive:
+            for batch, start in enumerate(range(0, len(rows), ROWS_PER_BATCH)):
+                columns = zip(*rows[start : start + ROWS_PER_BATCH], strict=True)
+                for name, column in zip(self._row_type._fields, columns, strict=True):
+                    archive.writestr(f"{batch}/{name}", _encode_column(column))
+        self._files.add(path)
+        self._num_saved += len(rows)
+
+    def _remove_idle_siblings(self) -> None:
+        for folder in self._folder.parent.iterdir():
+            try:
+                status = folder.stat()
+            except FileNotFoundError:
+                continue
+            if time.time() - max(status.st_atime, status.st_mtime) > MAX_IDLE_SECONDS:
+                shutil.rmtree(folder, ignore_errors=True)
+
+
+def _encode_column(values: Sequence[Any]) -> str:
+    """Strings that repeat are stored once. That also makes them one object when they are read."""
+    if all(isinstance(value, str) for value in values):
+        codes = {value: code for code, value in enumerate(dict.fromkeys(values))}
+        if len(codes) < len(values):
+            return json.dumps([list(codes), [codes[value] for value in values]], separators=(",", ":"))
+    return json.dumps([values, None], separators=(",", ":"))
+
+
+def _decode_column(content: bytes) -> list[Any]:
+    values, codes = json.loads(content)
+    return values if codes is None else [values[code] for code in codes]

@@ -1,0 +1,1 @@
+"""Coordinates processes that share files or an output folder."""

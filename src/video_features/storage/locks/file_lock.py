@@ -1,0 +1,114 @@
+"""Inter-process locks on single files. They use the system's locks, which are cheap, or else claims.
+
+A system lock outlives a crashed NFS client, and a suspended process keeps its own, so no wait for one is unlimited.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from filelock import lock_descriptor, unlock_descriptor
+
+from ..._utils.logs import log_and_ignore
+from .claims import ClaimManager
+from .leases import Lease, Wait, read_lease
+
+log = logging.getLogger(__name__)
+
+# From Lustre mounted without `flock`, and from some network file systems.
+LOCKS_UNSUPPORTED_ERRNOS = {errno.ENOSYS, errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOLCK}
+CLAIM_SECONDS = 30.0
+LEASE_SECONDS = 120.0  # an NFS 4 server frees the locks of a crashed client after 90 s
+UNKNOWN_HOLDER_SECONDS = 3600.0  # releases up to 0.3 send no heartbeat
+BRIEF_LOCK_SECONDS = 10.0
+QUIET_SECONDS = 2.0
+POLL_SECONDS = 0.1
+
+_stuck_locks = set[Path]()
+
+
+@contextmanager
+def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None) -> Iterator[None]:
+    """Lock `path` for a long task, calling `on_wait` once if another process holds it. The file is never removed.
+
+    Raises:
+        OSError: The folder is missing or read-only, or the lock's holder has stopped without releasing it.
+    """
+    lease_path = path.with_name(f"{path.name}.holder")
+    with closing(_Lock(path)) as lock:
+        if not lock.try_acquire():
+            on_wait()
+            _wait_while_holder_lives(lock, lease_path)
+        lease = Lease(lease_path, LEASE_SECONDS)
+        try:
+            yield
+        finally:
+            lease.release()
+
+
+def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
+    wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
+    alive_at_seconds = 0.0
+    while not lock.try_acquire():
+        holder = read_lease(lease_path)
+        if holder is not None and holder.is_alive:
+            alive_at_seconds = wait.seconds
+        if wait.seconds - alive_at_seconds > (UNKNOWN_HOLDER_SECONDS if holder is None else LEASE_SECONDS):
+            cause = f"locked by {holder or 'another process'}; end that process, or remove the file if it has crashed"
+            raise OSError(errno.EDEADLK, cause, str(lock.path))
+        wait.pause(lock.path, holder)
+
+
+@contextmanager
+def brief_lock(path: Path) -> Iterator[None]:
+    """Lock `path` for one write to a log. If the lock is stuck, warn and go ahead: readers skip a damaged line."""
+    wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
+    with closing(_Lock(path)) as lock:
+        while not lock.try_acquire():
+            if path in _stuck_locks:
+                break
+            if wait.seconds > BRIEF_LOCK_SECONDS:
+                log.warning("%s: is held by a process that has stopped, so the log is written without it", path)
+                _stuck_locks.add(path)
+            wait.pause(path, None)
+        else:
+            _stuck_locks.discard(path)
+        yield
+
+
+class _Lock:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._resources = ExitStack()
+        self._claims: ClaimManager | None = None  # once the system has refused to lock
+
+    def try_acquire(self) -> bool:
+        if self._claims is None:
+            self._resources.close()  # open the file again, in case a user has removed it
+            file = self._resources.enter_context(self.path.open("ab"))
+            try:
+                is_locked = lock_descriptor(file.fileno(), blocking=False)
+                if is_locked:
+                    self._resources.callback(self._unlock, file.fileno())
+                return is_locked
+            except OSError as error:
+                if error.errno not in LOCKS_UNSUPPORTED_ERRNOS:
+                    raise
+            self._claims = ClaimManager(self.path.parent, CLAIM_SECONDS, folder=Path(f"{self.path}.claims"))
+            self._resources.callback(self._claims.close)
+        claim = self._claims.claim([self.path])
+        if claim is not None:
+            self._resources.enter_context(claim)
+        return claim is not None
+
+    def _unlock(self, descriptor: int) -> None:
+        """Closing the file would not release the lock while a process that was forked meanwhile still has it open."""
+        with log_and_ignore(OSError, log, "Cannot unlock %s before closing it", self.path):
+            unlock_descriptor(descriptor)
+
+    def close(self) -> None:
+        self._resources.close()

@@ -1,0 +1,177 @@
+"""Leases: files that name a process, and whose modification time shows that it is still alive.
+
+They have the format of filelock's `SoftFileLease`, which releases up to 0.3 use, so that those can share a folder with
+this one. That class itself needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE mounts lack.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import socket
+import sys
+import threading
+import time
+import uuid
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..._utils.logs import log_and_ignore
+from ..atomic_write import remove_file
+from ..file_versions import estimate_tick_ns
+from ..mounts import read_clock
+
+log = logging.getLogger(__name__)
+
+HEADER = b"filelock/2\n"
+HEARTBEATS_PER_LEASE = 3
+NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
+FIRST_PAUSE_SECONDS = 0.002
+REMINDER_SECONDS = 60.0
+
+
+class Lease:
+    """This process's lease, which a thread renews until `release`. Others remove it after `seconds` of silence."""
+
+    def __init__(self, path: Path, seconds: float) -> None:
+        self.path = path
+        self._seconds = seconds
+        self._pid = os.getpid()
+        self._is_lost = False
+        self._released = threading.Event()
+        fields = {
+            "pid": self._pid,
+            "host": socket.gethostname(),
+            "mode": "lease",
+            "token": uuid.uuid4().hex,
+            "duration": seconds,
+            "namespace": _get_pid_namespace(),
+        }
+        path.write_bytes(HEADER + os.fsencode("".join(f"{key}={value}\n" for key, value in fields.items())))
+        self._renewed_at = time.time()  # the monotonic clock stands still while a machine sleeps
+        threading.Thread(target=self._send_heartbeats, name="lease", daemon=True).start()
+
+    def is_held(self) -> bool:
+        """Return False if the lease expired while this process was suspended, and in a forked child."""
+        if os.getpid() != self._pid:
+            return False
+        if time.time() - self._renewed_at > self._seconds:
+            self._renew()
+        return not self._is_lost
+
+    def release(self) -> None:
+        self._released.set()
+        if self.is_held():
+            with log_and_ignore(OSError, log, "Leaving %s to expire", self.path):
+                remove_file(self.path)
+
+    def _send_heartbeats(self) -> None:
+        while not self._is_lost and not self._released.wait(self._seconds / HEARTBEATS_PER_LEASE):
+            self._renew()
+
+    def _renew(self) -> None:
+        """A write is dated by the server, whereas `utime` sends the client's time over sshfs and SMB."""
+        try:
+            with self.path.open("r+b") as file:
+                file.write(HEADER)
+            self._renewed_at = time.time()
+        except OSError as error:
+            log.debug("Missed a heartbeat of %s: %s", self.path, error)
+            self._is_lost = isinstance(error, FileNotFoundError)
+
+
+@dataclass(frozen=True)
+class LeaseHolder:
+    """The process that a lease names. Times are those of the file system."""
+
+    host: str
+    process: int
+    lease_seconds: float
+    heartbeat_ns: int
+    silent_seconds: float
+    has_exited: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.host}, process {self.process}, last heartbeat {self.silent_seconds:.0f} s ago"
+
+    @property
+    def max_silent_seconds(self) -> float:
+        return self.lease_seconds + estimate_tick_ns(self.heartbeat_ns) / 1e9
+
+    @property
+    def is_alive(self) -> bool:
+        return not self.has_exited and self.silent_seconds <= self.max_silent_seconds
+
+
+def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
+    """Return None if the lease is gone. One that is damaged, or not written yet, lasts `default_seconds`."""
+    try:
+        with path.open("rb") as file:  # unlike `stat`, opening bypasses the attribute cache of NFS
+            lines = os.fsdecode(file.read()).splitlines()
+            heartbeat_ns = os.fstat(file.fileno()).st_mtime_ns
+    except OSError as error:
+        if is_removed(error):
+            return None
+        raise
+    silent_seconds = max(0.0, read_clock(path.parent) - heartbeat_ns / 1e9)
+    fields = dict(line.split("=", 1) for line in lines if "=" in line)
+    try:
+        host, pid, seconds = fields["host"], int(fields["pid"]), float(fields["duration"])
+    except (KeyError, ValueError):
+        return LeaseHolder("an unknown host", 0, default_seconds, heartbeat_ns, silent_seconds)
+    has_exited = fields.get("namespace") in (None, _get_pid_namespace()) and is_process_dead(host, pid)
+    return LeaseHolder(host, pid, seconds, heartbeat_ns, silent_seconds, has_exited)
+
+
+def is_removed(error: OSError) -> bool:
+    """Return whether a lease or a claim could not be opened because another process has removed it."""
+    is_being_removed = sys.platform == "win32" and isinstance(error, PermissionError)
+    return is_being_removed or error.errno in (errno.ENOENT, errno.ESTALE)
+
+
+class Wait:
+    """Paces the attempts to get what another process holds, and the messages about that."""
+
+    def __init__(self, max_pause_seconds: float, *, quiet_seconds: float = 0.0) -> None:
+        self._max_pause_seconds = max_pause_seconds
+        self._started_at = time.monotonic()
+        self._next_message_seconds = quiet_seconds
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self._started_at
+
+    def pause(self, path: Path, holder: LeaseHolder | None) -> None:
+        """Sleep for as long as the wait has lasted, up to the maximum."""
+        if self.seconds >= self._next_message_seconds:
+            self._next_message_seconds = self.seconds + REMINDER_SECONDS
+            log.info("Waiting for another process that holds %s%s", path, f" ({holder})" if holder else "")
+        time.sleep(min(FIRST_PAUSE_SECONDS + self.seconds, self._max_pause_seconds))
+
+
+def _get_pid_namespace() -> str:
+    """Containers may share a host name, although they cannot see each other's processes."""
+    return Path(os.path.realpath("/proc/self/ns/pid")).name if sys.platform == "linux" else ""
+
+
+def is_process_dead(host: str, pid: int) -> bool:
+    """Return whether a process ran on this host and has exited; False if that cannot be determined."""
+    if host != socket.gethostname():
+        return False
+    if sys.platform == "win32":  # there, `os.kill(pid, 0)` would send Ctrl-C
+        import _winapi
+
+        try:
+            handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
+        except OSError as error:
+            return error.winerror == NO_SUCH_PROCESS_ERROR
+        try:
+            return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_OBJECT_0
+        finally:
+            _winapi.CloseHandle(handle)
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, ProcessLookupError)
+    return False

@@ -1,0 +1,1 @@
+"""Parses and compares local paths, URLs and paths into archives."""

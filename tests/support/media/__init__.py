@@ -1,0 +1,1 @@
+"""Videos, audio and archives with known content."""

@@ -1,0 +1,1 @@
+"""Mocks of servers, file systems and hardware."""

@@ -1,0 +1,1 @@
+"""Synthetic checkpoints, and models whose outputs are known."""

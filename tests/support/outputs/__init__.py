@@ -1,0 +1,1 @@
+"""Output folders with known content, including outputs of earlier releases."""

@@ -1,0 +1,1 @@
+"""Long randomized checks, which also run as programs."""
