@@ -40,14 +40,14 @@ class _WatchedRunner:
 @contextmanager
 def watch_batches(extractor: Extractor, report: Callable[[Call], object]) -> Iterator[None]:
     """Inside the block, report each batch of the extractor's models. `report` is called from several threads."""
-    runners = [(runner, runner.model) for runner in map(extractor.get_runner, extractor.all_streams())]
-    for runner, model in runners:
-        runner.model = _WatchedRunner(model, report)  # type: ignore[assignment]
+    hosts = [(host, host.runner) for host in map(extractor.vf_get_host, extractor.all_streams())]
+    for host, model in hosts:
+        host.runner = _WatchedRunner(model, report)  # type: ignore[assignment]
     try:
         yield
     finally:
-        for runner, model in runners:
-            runner.model = model
+        for host, model in hosts:
+            host.runner = model
 
 
 class Workload:

@@ -164,17 +164,17 @@ def test_no_clip_of_any_family_crosses_a_cut(
     real = {"shots": {}, "hf_video": {"model": str(hf_video("vjepa2"))}, "pe_av": {"model": str(pe_av)}}
     real["embeddinggemma"] = {"model": str(embeddinggemma), "modality": "both"}
 
-    def put_on(runner: ModelHost, placement: Any, key: str) -> None:
-        runner.model = Runner(runner.stream, placement)
-        if runner.stream.key in real:
-            on(runner, placement, key)
+    def put_on(host: ModelHost, placement: Any, key: str) -> None:
+        host.runner = Runner(host.stream, placement)
+        if host.stream.key in real:
+            on(host, placement, key)
 
     monkeypatch.setattr(ModelHost, "load", put_on)
     none = LocalWeights(Path("none.pth"), "0" * 64, Weights())
     monkeypatch.setattr(
         ModelHost,
         "local_weights",
-        property(lambda runner: weights(runner) if runner.stream.key in real else none, lambda *_: None),
+        property(lambda host: weights(host) if host.stream.key in real else none, lambda *_: None),
     )
     frames = [*small_frames("carphone_pristine", 64, 64)[:65], *small_frames("bikes", 64, 64)[:29]]
     video = write_audio(tmp_path / "film.mkv", tones(94 / 25), pictures=frames)

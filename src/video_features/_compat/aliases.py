@@ -40,6 +40,7 @@ ALIASES: dict[str, dict[str, str]] = {
         "crops_of": "take_crops",
         "unit_vectors": "normalize_embeddings",
     },
+    "extraction.inference.model_host": {"StreamModel": "ModelHost", "get_stream_model": "get_model_host"},
     "extraction.stream": {"ModelIdentity": "ModelSlot"},
     "media": {
         "Sound": "AudioChunk",

@@ -12,7 +12,7 @@ from typing import Any
 from .._utils.legacy_names import add_attribute_aliases, rename_keywords
 from ..extraction.extractor import Extractor, count_test_samples, has_local_weights
 from ..extraction.inference.batching import Batcher, collate_crop
-from ..extraction.inference.model_host import get_model_host
+from ..extraction.inference.model_host import ModelHost, get_model_host
 from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream, list_outputs, split_outputs
 from ..extraction.time_steps import TimeSteps
 from .attributes import add_method_aliases
@@ -42,6 +42,7 @@ EXTRACTOR_METHODS: dict[str, Callable[..., Any]] = {
 def adapt_extraction(package: Any) -> None:
     add_attribute_aliases(TimeSteps, {"rows": "count_steps"})
     add_attribute_aliases(Batcher, {"run_all": "flush_all"})
+    add_attribute_aliases(ModelHost, {"model": "runner"})
     _add_stream_attributes(Stream)
     _add_extractor_attributes(Extractor)
     _add_fallbacks(Stream, STREAM_METHODS)
@@ -69,7 +70,7 @@ def _add_stream_attributes(cls: Any) -> None:
     cls.usual_length = property(lambda self: self.get_usual_length())
     cls.generate = property(lambda self: self.generate_embeddings if self.is_autoregressive else None)
     cls.collate_at = None
-    cls.run = property(lambda self: get_model_host(self).model)
+    cls.run = property(lambda self: get_model_host(self).runner)
     cls.local_weights = property(lambda self: get_model_host(self).local_weights)
     cls.fetch_command = property(lambda self: get_model_host(self).fetch_command)
     cls.batch_size = lambda self, requested: get_model_host(self).choose_batch_size(self, requested)
@@ -78,14 +79,14 @@ def _add_stream_attributes(cls: Any) -> None:
 
 
 def _load(stream: Stream, placement: Any, cache_key: str) -> None:
-    runner = get_model_host(stream)
-    runner.stream = stream
-    runner.load(placement, cache_key)
+    host = get_model_host(stream)
+    host.stream = stream
+    host.load(placement, cache_key)
 
 
 def _add_extractor_attributes(cls: Any) -> None:
     add_attribute_aliases(cls, {"line": "create_pipeline", "shots": "segmenter"})
-    add_method_aliases(cls, {"on": "load_on", "division": "create_segmentation"})
+    add_method_aliases(cls, {"on": "load_on", "division": "create_segmentation", "get_runner": "vf_get_host"})
     cls.previews = False
 
 

@@ -227,7 +227,7 @@ class Extractor:
         placement = loaded._models.placement
         assert placement is not None
         for stream, loaded_stream in zip(self.all_streams(), loaded.all_streams(), strict=True):
-            loaded.get_runner(loaded_stream).lend(stream, placement)
+            loaded.vf_get_host(loaded_stream).lend(stream, placement)
         if self.segmenter is not None and loaded.segmenter is not None:
             self.segmenter.vf_borrow_models(loaded.segmenter)
 
@@ -266,7 +266,7 @@ class Extractor:
 
     def _find_device_fault(self, device: Device) -> str | None:
         key = model_cache_key(self.settings)
-        specs = [(stream, self.get_runner(stream).describe_model(key)) for stream in self.all_streams()]
+        specs = [(stream, self.vf_get_host(stream).describe_model(key)) for stream in self.all_streams()]
         return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=count_test_samples(self))
 
     def _load_models(self, device: Device) -> Extractor:
@@ -277,26 +277,26 @@ class Extractor:
             use_all_cores()
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
-            runner = self.get_runner(stream)
-            runner.stream = stream  # it may have been created for an earlier copy
+            host = self.vf_get_host(stream)
+            host.stream = stream  # it may have been created for an earlier copy
             if self.audio is not None and stream.over is None:
-                runner.audio_seconds = self.audio.size / self.audio.rate
-            runner.load(placement, model_cache_key(self.settings))
+                host.audio_seconds = self.audio.size / self.audio.rate
+            host.load(placement, model_cache_key(self.settings))
         for stream in self.all_streams():
             if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
-                runner = self.get_runner(stream)
-                batch_size = runner.choose_batch_size(stream, self.settings.batch_size)
-                get_thread_pools().warm_up(runner.model.runtime.prepare, batch_size)
+                host = self.vf_get_host(stream)
+                batch_size = host.choose_batch_size(stream, self.settings.batch_size)
+                get_thread_pools().warm_up(host.runner.runtime.prepare, batch_size)
         self._models = replace(self._models, placement=placement, decoding_gpu=decoding_gpu)
         return self
 
-    def get_runner(self, stream: Stream) -> ModelHost:
+    def vf_get_host(self, stream: Stream) -> ModelHost:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
-        runner = get_model_host(stream)
+        host = get_model_host(stream)
         argument = shell_quote(self.vf_model_file or self.feature)
-        runner.fetch_command = fetch_command(argument, get_model_name(self.settings))
-        runner.load_options = self.__get_load_options(stream)
-        return runner
+        host.fetch_command = fetch_command(argument, get_model_name(self.settings))
+        host.load_options = self.__get_load_options(stream)
+        return host
 
     def __get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, the key is meant for those.
@@ -322,7 +322,7 @@ class Extractor:
         """Return the models that have never run, and would therefore start in PyTorch instead of OpenVINO."""
         placement = self.placement(device)
         key = model_cache_key(self.settings)
-        specs = [self.get_runner(stream).describe_model(key) for stream in self.all_streams()]
+        specs = [self.vf_get_host(stream).describe_model(key) for stream in self.all_streams()]
         return [spec for spec in specs if spec.first_run_inputs and starts_in_pytorch(spec.key, placement)]
 
     @property
@@ -431,7 +431,7 @@ class Extractor:
             streams,
             sampler,
             source,
-            Inference(self.get_runner, batcher, self.settings.batch_size),
+            Inference(self.vf_get_host, batcher, self.settings.batch_size),
             settings=self.settings,
             name=self.name,
             provenance=self.provenance(),
@@ -515,7 +515,7 @@ class Extractor:
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         """Return the checkpoint of each stream, by key."""
-        local = {stream.key: self.get_runner(stream).local_weights for stream in self.all_streams()}
+        local = {stream.key: self.vf_get_host(stream).local_weights for stream in self.all_streams()}
         if self.splitting is not None:
             local |= self.splitting.local_weights
         return {key: WeightsMetadata.from_weights(file) for key, file in local.items()}

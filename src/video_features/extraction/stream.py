@@ -76,7 +76,7 @@ class Chain(Protocol):
 class ModelSlot:
     """Holds the `ModelHost` that a stream shares with its `changed` copies. `get_model_host` fills it."""
 
-    runner: Any = None
+    host: Any = None
     probe: Any = None  # the `ModelProbe`, if the model needs one
     is_custom = False  # the model comes from the user's file, class or module
     signature: ModelSignature | None = None  # of such a model, once it is probed

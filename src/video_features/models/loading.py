@@ -210,11 +210,11 @@ def obtain_weights(
     pairs = [(extractor, stream) for extractor in extractors for stream in extractor.all_streams()]
     for _, stream in pairs:
         stream.check_memory_before_reading()
-    runners = {(extractor.name, stream.key): extractor.get_runner(stream) for extractor, stream in pairs}
-    for key, runner in runners.items():
+    hosts = {(extractor.name, stream.key): extractor.vf_get_host(stream) for extractor, stream in pairs}
+    for key, host in hosts.items():
         if key not in verified:
-            verified[key] = runner.local_weights  # this downloads and verifies the file
-        runner.local_weights = verified[key]
+            verified[key] = host.local_weights  # this downloads and verifies the file
+        host.local_weights = verified[key]
 
 
 def warn_without_classes(extractors: Iterable[Extractor]) -> None:

@@ -59,7 +59,7 @@ def defer_conversions(extractor: Extractor) -> None:
     """Keep the calls of a loaded extractor from waiting for a conversion."""
     models = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
-        model = owner.get_runner(stream).model
+        model = owner.vf_get_host(stream).runner
         if may_defer_conversion(owner.placement(model.device)):
             models[index] = model
     if not models:
@@ -119,7 +119,7 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
 
     torch.hub.set_dir(hub_folder)  # it has the cache
     extractor, stream = _list_streams(pickle.loads(pickled))[stream_index]
-    spec = extractor.get_runner(stream).describe_model(model_cache_key(extractor.settings))
+    spec = extractor.vf_get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
     OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)
 

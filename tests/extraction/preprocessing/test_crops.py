@@ -90,7 +90,7 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
         extractor = load("i3d", weights=weights, flow_type="pwc", stack_size=10, crops=crops, device="cpu")
         num_inputs[crops] = Counter()
         for stream in extractor.all_streams():
-            _count(extractor.get_runner(stream), num_inputs[crops], monkeypatch)
+            _count(extractor.vf_get_host(stream), num_inputs[crops], monkeypatch)
         features = extractor.extract(video)
         if crops == 10:
             assert {key: array.shape for key, array in features.values.items()} == dict.fromkeys(
@@ -107,9 +107,9 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
         assert errors[4] < 1e-5 < np.delete(errors, 4).min()
 
 
-def _count(runner: Any, num_inputs: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def _count(host: Any, num_inputs: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Count the inputs that a stream's model receives."""
-    stream, run = runner.stream, runner.model
+    stream, run = host.stream, host.runner
 
     class Counted:
         def __getattr__(self, name: str) -> Any:
@@ -119,7 +119,7 @@ def _count(runner: Any, num_inputs: Counter[str], monkeypatch: pytest.MonkeyPatc
             num_inputs[stream.key] += len(inputs)
             return run(inputs, size)
 
-    monkeypatch.setattr(runner, "model", Counted())
+    monkeypatch.setattr(host, "runner", Counted())
 
 
 def test_mirrored_crop_negates_horizontal_flow() -> None:

@@ -139,12 +139,12 @@ def test_fallback_to_the_cpu_is_logged_with_its_reason(
         window=Window(4),
         collate=collate,
     )
-    runner = ModelHost(stream)
-    runner.load(Placement(Device("cpu"), "torch"), "")
+    host = ModelHost(stream)
+    host.load(Placement(Device("cpu"), "torch"), "")
     if reason is None:
-        assert runner.device_transform is not None and "on the CPU" not in caplog.text
+        assert host.device_transform is not None and "on the CPU" not in caplog.text
     else:
-        assert runner.device_transform is None and reason in caplog.text
+        assert host.device_transform is None and reason in caplog.text
 
 
 class TrafficCounter(TorchDispatchMode):
@@ -229,7 +229,7 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
     for devices in ([], ["cpu"]):
         monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", devices)
         extractor = load(feature, device="cpu", **settings)
-        assert (extractor.get_runner(extractor.streams[0]).device_transform is not None) == bool(devices)
+        assert (extractor.vf_get_host(extractor.streams[0]).device_transform is not None) == bool(devices)
         results.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
     assert len(results[0]) and results[0].any() and np.array_equal(*results)
 

@@ -74,7 +74,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
 
         from ...extraction.predictions.heads import WithHead
     (stream,) = (stream for stream in extractor.streams if stream.key == context.key)
-    model = extractor.get_runner(stream).build_model()
+    model = extractor.vf_get_host(stream).build_model()
     if not isinstance(model, WithHead) or model.head is None or stream.prompts is not None:
         raise unsupported
     head = model.head.eval().double().requires_grad_(False)

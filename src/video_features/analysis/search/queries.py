@@ -304,7 +304,7 @@ def _warn_if_weights_changed(saved: FeatureItem) -> None:
         return
     extractor = _get_unloaded_extractor(_ModelKey.from_output(saved))
     stream = extractor.streams[0]
-    if stream.key in recorded and recorded[stream.key].sha256 != extractor.get_runner(stream).local_weights.sha256:
+    if stream.key in recorded and recorded[stream.key].sha256 != extractor.vf_get_host(stream).local_weights.sha256:
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
         log.warning(message, saved.model)
 

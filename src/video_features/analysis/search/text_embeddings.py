@@ -97,7 +97,7 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
     """Return the input of a `WriteGuard` for the checkpoints of a model."""
-    return LazyInputs(lambda: [extractor.get_runner(stream).local_weights.path for stream in extractor.streams])
+    return LazyInputs(lambda: [extractor.vf_get_host(stream).local_weights.path for stream in extractor.streams])
 
 
 def _check_has_tokens(stream: Stream, encode: Any) -> None:
@@ -142,4 +142,4 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
                 "with X-CLIP or VideoPrism LVT"
             ],
         )
-    return stream, extractor.get_runner(stream).text_encoder
+    return stream, extractor.vf_get_host(stream).text_encoder

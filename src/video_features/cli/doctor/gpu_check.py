@@ -42,7 +42,7 @@ class Difference:
 
 def capture_graphs(extractor: Extractor, clip: Path) -> None:
     """Run until every pass is a CUDA graph, even where that is no faster: other videos or batch sizes may use one."""
-    runners = [_get_graphs(extractor.get_runner(stream)) for stream in extractor.all_streams()]
+    runners = [_get_graphs(extractor.vf_get_host(stream)) for stream in extractor.all_streams()]
     graph_runners = [graphs for graphs in runners if graphs is not None]
     if not graph_runners:
         return
@@ -72,16 +72,16 @@ def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: Observe
 
 def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     """Return one line for each part of the fast path on an NVIDIA GPU, which says whether the run used it."""
-    runners = [extractor.get_runner(stream) for stream in extractor.all_streams()]
+    hosts = [extractor.vf_get_host(stream) for stream in extractor.all_streams()]
     return [
         f"GPU decoding: {_describe_decoding(extractor, run)}",
-        *(f"GPU preprocessing for {runner.stream.model}: {_describe_preprocessing(runner)}" for runner in runners),
-        *(f"CUDA graphs for {runner.stream.model}: {_describe_graphs(runner)}" for runner in runners),
+        *(f"GPU preprocessing for {host.stream.model}: {_describe_preprocessing(host)}" for host in hosts),
+        *(f"CUDA graphs for {host.stream.model}: {_describe_graphs(host)}" for host in hosts),
     ]
 
 
-def _get_graphs(runner: ModelHost) -> CudaGraphRunner | None:
-    return getattr(runner.model.runtime, "graphs", None)
+def _get_graphs(host: ModelHost) -> CudaGraphRunner | None:
+    return getattr(host.runner.runtime, "graphs", None)
 
 
 def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall]) -> float:
@@ -102,17 +102,17 @@ def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
     return f"partly used ({run.warnings[0]})" if run.warnings else "used"
 
 
-def _describe_preprocessing(runner: ModelHost) -> str:
-    if runner.device_transform is None:
+def _describe_preprocessing(host: ModelHost) -> str:
+    if host.device_transform is None:
         return "not used (its transform has no exact equivalent on this GPU)"
     return "used"
 
 
-def _describe_graphs(runner: ModelHost) -> str:
-    graphs = _get_graphs(runner)
+def _describe_graphs(host: ModelHost) -> str:
+    graphs = _get_graphs(host)
     if graphs is None:
         return "not used (its runtime has none)"
-    if runner.stream.is_autoregressive:
+    if host.stream.is_autoregressive:
         return "not used (a graph would copy the decoder's cache for every token)"
     if not graphs.num_replays:
         return f"not used ({graphs.failure or 'GPU memory ran out, or no input shape recurred'})"

@@ -116,7 +116,7 @@ def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     shapes = _describe_shapes(run.features)
     if not streams:
         return shapes
-    description = f"{models} → {shapes} with {extractor.get_runner(streams[0]).model.runtime.name}"
+    description = f"{models} → {shapes} with {extractor.vf_get_host(streams[0]).runner.runtime.name}"
     # Whisper finds no words in a tone, so its output's shape does not show that it ran.
     methods = dict.fromkeys(call.method for calls in run.calls.values() for call in calls)
     return f"{description}; ran {' and '.join(methods)}" if methods else description

@@ -83,7 +83,7 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
 def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
     """Within the block, record the calls of every model, including those that find the extractor's segments."""
     owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    streams = {owner.get_runner(stream).model: stream for owner in owners for stream in owner.all_streams()}
+    streams = {owner.vf_get_host(stream).runner: stream for owner in owners for stream in owner.all_streams()}
     for model in streams:
         model.defer_conversions(None)
         model.end_first_run()  # check the runtime of all later runs

@@ -44,9 +44,9 @@ class PreprocessingChunk:
     One task per item would be slower: threads would switch more often, and lose their data from the CPU cache.
     """
 
-    def __init__(self, stream: Stream, items: Sequence[InputItem], runner: ModelHost | None = None) -> None:
+    def __init__(self, stream: Stream, items: Sequence[InputItem], host: ModelHost | None = None) -> None:
         self._stream = stream
-        self._runner = runner
+        self._host = host
         self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk
         reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
         self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
@@ -67,7 +67,7 @@ class PreprocessingChunk:
         return encodings.result()[index]
 
     def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
-        device_transform = None if self._runner is None else self._runner.device_transform
+        device_transform = None if self._host is None else self._host.device_transform
         try:
             with timed("preprocessing"):
                 if device_transform is not None:
@@ -82,14 +82,14 @@ class PreprocessingChunk:
 
     def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
         """Run the model's `encode` on the items at these positions, in batches of one shape."""
-        assert self._runner is not None
+        assert self._host is not None
         results: list[Any] = []
         preprocessed = self.preprocessed.result()
         selected = [preprocessed[position] for position in positions]
         for _, same_shape in groupby(selected, key=lambda array: array.shape):
             arrays = list(same_shape)
             for start in range(0, len(arrays), batch_size):
-                encodings, num_bytes = self._runner.model.encode(arrays[start : start + batch_size], batch_size)
+                encodings, num_bytes = self._host.runner.encode(arrays[start : start + batch_size], batch_size)
                 self._reservations.append(get_memory_budget().reserve(num_bytes))
                 results += encodings
         return results

@@ -53,7 +53,7 @@ class WeightsInMemory(Weights):
 class ModelHost:
     """Obtains the weights of a stream, and loads its model. Error messages suggest `fetch_command`."""
 
-    model: ModelRunner  # set by `load`
+    runner: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
     load_options = LoadOptions()
     chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
@@ -87,7 +87,7 @@ class ModelHost:
         borrowed = copy.copy(self)
         borrowed.stream = stream
         borrowed._borrowed_placement = placement
-        stream.vf_model_slot.runner = borrowed
+        stream.vf_model_slot.host = borrowed
 
     def describe_model(self, cache_key: str) -> ModelSpec:
         """Describe the model without building it. `cache_key` and the weights identify it among converted models."""
@@ -123,8 +123,8 @@ class ModelHost:
             if placement.runtime not in ("auto", "torch"):
                 log.warning("%s runs in plain PyTorch, as it returns integers or is not deterministic", stream.model)
             placement = replace(placement, runtime="torch")
-        self.model = ModelRunner(spec, placement, head)
-        device = getattr(self.model.runtime, "preprocessing_device", None)
+        self.runner = ModelRunner(spec, placement, head)
+        device = getattr(self.runner.runtime, "preprocessing_device", None)
         if device is not None:
             self._choose_preprocessing(device)
 
@@ -156,7 +156,7 @@ class ModelHost:
     @property
     def needs_item_size(self) -> bool:
         """Whether the default batch size is only a guess until `choose_batch_size` gets a preprocessed item."""
-        return self.model.device.type != "cpu" and self._item_values is None
+        return self.runner.device.type != "cpu" and self._item_values is None
 
     def choose_batch_size(self, stream: Stream, requested: int | None, item: Any = None) -> int:
         """Return the number of inputs per forward pass. `ModelRunner` halves it if GPU memory runs out.
@@ -170,9 +170,9 @@ class ModelHost:
             self._item_values = math.prod(item.shape) // stream.crops
         if requested is None:
             size = self._choose_default_batch_size(stream)
-            reason = f"the default for its inputs on {self.model.device}"
+            reason = f"the default for its inputs on {self.runner.device}"
         else:
-            size = min(requested, self.model.runtime.max_rows or requested)
+            size = min(requested, self.runner.runtime.max_rows or requested)
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
         if item is None:
             return size
@@ -187,11 +187,11 @@ class ModelHost:
     def _choose_default_batch_size(self, stream: Stream) -> int:
         """Divide the device's frames per batch by the size of one input, in frames. A second of audio is a frame."""
         frames_per_item = max(1.0, self.audio_seconds)
-        if self.model.device.type == "cpu":
-            is_batched = self.model.precision == "bf16" and not stream.is_frame_sized
+        if self.runner.device.type == "cpu":
+            is_batched = self.runner.precision == "bf16" and not stream.is_frame_sized
             frames_per_batch = BF16_FRAMES_PER_BATCH if is_batched else 1
         else:
-            frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.model.device.type]
+            frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.runner.device.type]
             frames_per_item = max(frames_per_item, (self._item_values or 0) / USUAL_FRAME_VALUES)
         size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
         return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
@@ -211,9 +211,9 @@ class ModelHost:
 def get_model_host(stream: Stream) -> ModelHost:
     """Return the `ModelHost` of a stream and its `changed` copies. It is created on first use."""
     slot = stream.vf_model_slot
-    if slot.runner is None:
-        slot.runner = ModelHost(stream)
-    return slot.runner
+    if slot.host is None:
+        slot.host = ModelHost(stream)
+    return slot.host
 
 
 def _collates_tensors(stream: Stream) -> bool:

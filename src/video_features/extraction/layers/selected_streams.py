@@ -60,7 +60,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         is_normalized=stream.postprocess is normalize_embeddings,
         load_text_encoder=None,
     )
-    extractor.get_runner(stream).stream = selected  # it was created for the probe
+    extractor.vf_get_host(stream).stream = selected  # it was created for the probe
     return selected
 
 

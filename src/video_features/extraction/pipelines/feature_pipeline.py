@@ -83,7 +83,7 @@ class FeaturePipeline:
         self.is_done = False
         self.on_frame: Callable[[Frame], object] | None = None
         self._streams = streams
-        self._get_runner = inference.get_runner
+        self._get_host = inference.get_host
         self._item_shapes = inference.item_shapes
         self._window_counter = inference.window_counter
         self._has_model = any(stream.chain() for stream in streams)
@@ -365,7 +365,7 @@ class FeaturePipeline:
             fps = self.sampler.step_grid.steps_per_second
             pads = False
         shapes = {key: list(array.shape) for key, array in values.items()}
-        runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
+        runtimes = {stream.key: self._get_host(stream).runner.runtime.name for stream in flatten_streams(streams)}
         predictions = {
             list_outputs([stream])[0].key: self._list_predictions(stream)[:count]
             for stream in streams

@@ -87,8 +87,8 @@ class ModelProbe(ABC):
     def __init__(self, extractor: Extractor, stream: Stream, device: str | None) -> None:
         self.stream = stream
         self._extractor = extractor
-        self._runner = extractor.get_runner(stream)
-        self._model_key = self._runner.describe_model(model_cache_key(extractor.settings)).key
+        self._host = extractor.vf_get_host(stream)
+        self._model_key = self._host.describe_model(model_cache_key(extractor.settings)).key
         self._device_name = device
         self._has_random_transform = False
         self._test_items: list[Array] = []
@@ -242,8 +242,8 @@ class ModelProbe(ABC):
         return ProbeResult(**probe_model(self._model_key, [self.stream.window.size, *item_shape], device.type))
 
     def choose_device(self) -> Device:
-        if hasattr(self._runner, "model"):
-            return self._runner.model.device
+        if hasattr(self._host, "runner"):
+            return self._host.runner.device
         try:
             device = choose_device(self._device_name)
         except SettingsError as error:  # only the workers of a cluster may have it
@@ -274,8 +274,8 @@ class ModelProbe(ABC):
         def build_model() -> nn.Module:
             # A program that sets a seed gets the same random weights in every run.
             is_seeded = torch.initial_seed() <= MAX_CHOSEN_SEED
-            with torch.random.fork_rng(devices=[], enabled=is_seeded), self._runner.load_options.apply():
-                return self.stream.build_model(self._runner.local_weights.path).eval()
+            with torch.random.fork_rng(devices=[], enabled=is_seeded), self._host.load_options.apply():
+                return self.stream.build_model(self._host.local_weights.path).eval()
 
         configure_allocator(device)
         with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:

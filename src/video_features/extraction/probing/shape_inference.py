@@ -68,8 +68,8 @@ class _OutputProbe(ModelProbe):
         if dtypes and self._takes_means():
             self.warn_once(f"the integers of {stream.model} are averaged over each time step, and saved as floats")
             dtypes = {}
-        self._runner.stream = stream.changed(build_model=self._build_packed, vf_integer_dtypes=dtypes)
-        return self._runner.stream
+        self._host.stream = stream.changed(build_model=self._build_packed, vf_integer_dtypes=dtypes)
+        return self._host.stream
 
     def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
         from .packed_outputs import PackedOutputs

@@ -52,7 +52,7 @@ KeyedEmbeddings = Iterator[tuple[str, TimedEmbedding]]  # (stream key, embedding
 class Inference:
     """The loaded models of a feature, and how their inputs are batched."""
 
-    get_runner: Callable[[Stream], ModelHost]
+    get_host: Callable[[Stream], ModelHost]
     batcher: Batcher
     batch_size: int | None  # the user's
     item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # behind each stream's latest embedding
@@ -88,7 +88,7 @@ class SegmentProcessor:
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
         chains = [stream.chain() for stream in streams]  # empty for a stream without a model
-        self._first_runners = [inference.get_runner(chain[0]) for chain in chains if chain]
+        self._first_hosts = [inference.get_host(chain[0]) for chain in chains if chain]
         self._is_sparse = bool(build_frame_filter([sampler]))
         self._chunk_size = 1
 
@@ -149,7 +149,7 @@ class SegmentProcessor:
         frame_bytes = max(1, estimate_frame_bytes([first]))
         if self._is_sparse:  # such frames arrive slowly, so each is sent on without waiting for the next
             return 1
-        preferred = max((runner.choose_chunk_size(first) for runner in self._first_runners), default=1)
+        preferred = max((host.choose_chunk_size(first) for host in self._first_hosts), default=1)
         max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
         return max(1, min(preferred, max_frames))
 
@@ -214,9 +214,9 @@ class StreamChain:
         self._item_shapes = inference.item_shapes
         self._window_counter = inference.window_counter
         self._batcher = inference.batcher
-        self._runner = inference.get_runner(stream)
+        self._host = inference.get_host(stream)
         self._requested_batch_size = inference.batch_size
-        self._batch_size = self._runner.choose_batch_size(stream, inference.batch_size)
+        self._batch_size = self._host.choose_batch_size(stream, inference.batch_size)
         self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
         self._is_memory_checked = False
@@ -308,7 +308,7 @@ class StreamChain:
         needed = self._planner.select_needed(items)
         if not needed:
             return
-        size = self._runner.choose_chunk_size(needed[0])
+        size = self._host.choose_chunk_size(needed[0])
         for start in range(0, len(needed), size):
             self._start_chunk(needed[start : start + size])
 
@@ -318,10 +318,10 @@ class StreamChain:
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
             with timed("waiting for preprocessing"), suppress(Exception):  # the chunk's windows report the error
                 wait_for_result(self._pending_chunks.popleft())
-        chunk = PreprocessingChunk(self._stream, items, self._runner)
+        chunk = PreprocessingChunk(self._stream, items, self._host)
         self._pending_chunks.append(chunk.preprocessed)
         self._first_chunk = self._first_chunk or chunk.preprocessed
-        if self._runner.needs_item_size:  # once per model: its first batch must not be sized by a guess
+        if self._host.needs_item_size:  # once per model: its first batch must not be sized by a guess
             self._check_memory(wait=True)
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
@@ -401,7 +401,7 @@ class StreamChain:
             items = [buffered[index - first] for index in window]
             padded = items if len(items) == size else self._stream.pad(items, size)
             pending.append(PendingWindow(padded, size - len(items), self._first_chunk, self._allows_any_shape))
-        for batch, index in self._batcher.add(self._stream, self._runner.model, self._batch_size, pending):
+        for batch, index in self._batcher.add(self._stream, self._host.runner, self._batch_size, pending):
             self._running.append((batch, index))
             self._window_counter.add(batch)
 
@@ -416,7 +416,7 @@ class StreamChain:
             return len(self._running)
         pools = get_thread_pools()
         new_items = min(self._stream.window.step, self._stream.window.size)  # per window
-        in_chunks = pools.num_preprocessing_threads * self._runner.chunk_size // new_items
+        in_chunks = pools.num_preprocessing_threads * self._host.chunk_size // new_items
         limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
         if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
             limit += min(self._next_window.step, self._next_window.size)
@@ -437,7 +437,7 @@ class StreamChain:
         frames_per_embedding = (next_window.size - 1) * window.step + window.size
         self._stream.check_memory(frames_per_embedding, first.nbytes)
         previous_size = self._batch_size
-        self._batch_size = self._runner.choose_batch_size(self._stream, self._requested_batch_size, first)
+        self._batch_size = self._host.choose_batch_size(self._stream, self._requested_batch_size, first)
         if self._batch_size < previous_size:
             self._flush()  # the windows that were waiting for a batch of the old size
 

@@ -98,7 +98,7 @@ def _load_copy(extractor: Extractor) -> Extractor:
 
 
 def _without_loaded_model(stream: Stream) -> Stream:
-    slot = copy_with(stream.vf_model_slot, {"runner": None})
+    slot = copy_with(stream.vf_model_slot, {"host": None})
     over = None if stream.over is None else _without_loaded_model(stream.over)
     return copy_with(stream, {"vf_model_slot": slot, "over": over})
 
