@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[1]
 
 
-def run(*command: str | Path, folder: Path) -> str:
+def run_isolated(*command: str | Path, folder: Path) -> str:
     """Run a command without the paths of this test run, and return its standard output."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=300)
@@ -39,7 +39,7 @@ def run(*command: str | Path, folder: Path) -> str:
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the sdist, and the wheel that was built from it."""
     folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, "-m", "build", "--no-isolation", "--outdir", folder, folder=ROOT)
+    run_isolated(sys.executable, "-m", "build", "--no-isolation", "--outdir", folder, folder=ROOT)
     return folder
 
 
@@ -64,9 +64,11 @@ def programs(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     builder.create(folder)
     programs = Path(builder.ensure_directories(folder).bin_path)
     pip = (sys.executable, "-m", "pip", "--python", programs / "python")  # its own pip would take seconds to install
-    run(*pip, "install", "--no-deps", "--no-index", wheel, folder=folder)
+    run_isolated(*pip, "install", "--no-deps", "--no-index", wheel, folder=folder)
     # Python does not read .pth files there, and so does not find the editable install of this environment.
-    where = run(programs / "python", "-c", "import site; print(site.getsitepackages()[0])", folder=folder).strip()
+    where = run_isolated(
+        programs / "python", "-c", "import site; print(site.getsitepackages()[0])", folder=folder
+    ).strip()
     dependencies = [path for path in sys.path if Path(path).name in ("site-packages", "dist-packages")]
     Path(where, "dependencies.pth").write_text("\n".join(dependencies), encoding="utf-8")
     return programs
@@ -112,17 +114,17 @@ def test_one_version_everywhere(metadata: Message) -> None:
 
 def test_the_commands_of_the_wheel_run(programs: Path, tmp_path: Path) -> None:
     code = "import video_features; print(video_features.__file__)"
-    imported = Path(run(programs / "python", "-c", code, folder=tmp_path).strip())
+    imported = Path(run_isolated(programs / "python", "-c", code, folder=tmp_path).strip())
     assert imported.is_relative_to(programs.parent)
-    assert run(programs / "video-features", "--version", folder=tmp_path).split()[-1] == __version__
-    assert "Extract timestamped embeddings" in run(programs / "video-features", "--help", folder=tmp_path)
-    listed = run(programs / "video-features", "models", folder=tmp_path)
+    assert run_isolated(programs / "video-features", "--version", folder=tmp_path).split()[-1] == __version__
+    assert "Extract timestamped embeddings" in run_isolated(programs / "video-features", "--help", folder=tmp_path)
+    listed = run_isolated(programs / "video-features", "models", folder=tmp_path)
     assert set(listed.split()) >= set(registry.names())
 
 
 def test_the_wheel_extracts(programs: Path, bikes: Path, tmp_path: Path) -> None:
     settings = ("--model-name", "tf_efficientnet_lite0", "--extraction-total", "4", "--runtime", "torch")
-    run(programs / "video-features", "extract", "timm", bikes, *settings, "--device", "cpu", folder=tmp_path)
+    run_isolated(programs / "video-features", "extract", "timm", bikes, *settings, "--device", "cpu", folder=tmp_path)
     (saved,) = tmp_path.rglob("bikes_timm.npy")
     features = np.load(saved)
     assert features.shape == (4, 1280) and features.dtype == np.float32 and features.std() > 0

@@ -10,6 +10,7 @@ import pytest
 
 from support.media.media_files import write_video
 from support.outputs.viewer_run import fetch, serving
+from support.running import extract_colour
 from video_features import (
     SettingsError,
     Video,
@@ -53,9 +54,9 @@ def make_video(path, number):
     write_video(Path(path), [np.full((48, 64, 3), color, np.uint8) for color in colors], fps=Fraction(FPS))
 
 
-def run(videos="archive", output="out", **settings):
+def update_outputs(videos="archive", output="out", **settings):
     settings = {"format": "save_numpy", "recursive": videos == "archive", **settings}
-    outcomes = list(extract(videos, "colour", output=output, fps=1, **settings))
+    outcomes = extract_colour(videos, output, fps=1, **settings)
     assert [outcome.reason for outcome in outcomes if outcome.status == "failed"] == []
 
 
@@ -73,12 +74,12 @@ def absolute(*names):
 def test_all_commands_agree(format, caplog):
     for number, name in enumerate(["day1/a.mp4", "day2/a.mp4", "day1/b.mp4", "day1/c.mp4", "day2/deleted.mp4"]):
         make_video(f"archive/{name}", number)
-    run(format=format)
+    update_outputs(format=format)
     list(convert("out", "npy", "copy"))
     Path("archive/day1/b.mp4").rename("archive/day1/renamed.mp4")
     Path("archive/day1/c.mp4").rename("archive/day2/c.mp4")
     Path("archive/day2/deleted.mp4").unlink()
-    run(format=format)
+    update_outputs(format=format)
     names = [name.format(archive=Path("archive").resolve()) for name in LABELED.values()]
     write_labels(names)
     paths, labeled_paths = absolute(*LABELED), [absolute(name)[0] for name in LABELED]
@@ -123,7 +124,7 @@ def test_all_commands_agree(format, caplog):
 def test_tables_name_files_as_they_name_saved_videos(name):
     make_video("archive/day1/a.mp4", 0)
     write_labels([name.format(archive=Path("archive").resolve())])
-    run(segments="labels.csv")
+    update_outputs(segments="labels.csv")
     assert load_features("out").record["source"]["segments"] == [[0, 1], [1.5, 3.5]]
     assert [clip.frames for clip in cut("labels.csv", output="clips", video_root="archive")] == [FPS, 2 * FPS]
 
@@ -135,7 +136,7 @@ def test_another_file_of_the_same_name_is_not_the_video(name):
     write_labels([name])
     (outcome,) = extract("archive/day1/a.mp4", "colour", segments="labels.csv")
     assert "has no row" in outcome.reason
-    run("archive/day1/a.mp4")
+    update_outputs("archive/day1/a.mp4")
     with pytest.raises(SettingsError, match="has none of the table's videos"):
         table("out", segments="labels.csv")
 
@@ -145,7 +146,7 @@ def test_a_name_of_two_files_is_refused():
     make_video("archive/day2/a.mp4", 1)
     write_labels(["a.mp4"])
     with pytest.raises(SettingsError, match=r"a\.mp4 may be"):
-        run(segments="labels.csv")
+        update_outputs(segments="labels.csv")
     assert {clip.status for clip in cut("labels.csv", output="clips", video_root="archive")} == {"failed"}
 
 
@@ -154,16 +155,16 @@ def test_a_name_of_two_files_is_refused():
 def test_video_moved_to_another_class_gets_that_class(extracts_again, new_name):
     for number, label in enumerate(["cat", "cat", "cat", "dog", "dog"]):
         make_video(f"archive/{label}/{number}.mp4", number)
-    run()
+    update_outputs()
     Path("archive/cat/2.mp4").rename(f"archive/{new_name}")
     if extracts_again:
-        run()
+        update_outputs()
     assert classify("out", "archive").evaluations[0].support == {"cat": 2, "dog": 3}
 
 
 def test_time_ranges_of_one_file_are_no_duplicates():
     make_video("archive/a.mp4", 0)
-    run([Video("archive/a.mp4"), Video("archive/a.mp4", 0, 3), Video("archive/a.mp4", 1, 4)])
+    update_outputs([Video("archive/a.mp4"), Video("archive/a.mp4", 0, 3), Video("archive/a.mp4", 1, 4)])
     assert find_duplicates("out", 0.99, with_flat=True).pairs == ()
 
 
@@ -173,11 +174,11 @@ def test_pairs_from_before_a_rename_keep_one_copy(twin):
     make_video("archive/a.mp4", 0)
     if twin != "a.mp4":
         shutil.copy("archive/a.mp4", f"archive/{twin}")
-    run()
+    update_outputs()
     path, twin_path = absolute("a.mp4", twin)
     Path("pairs.csv").write_text(f"video,start,end,twin,twin_start,twin_end,group\n{path},0,5,{twin_path},0,5,0\n")
     Path("archive/a.mp4").rename("archive/b.mp4")
-    run()
+    update_outputs()
     kept = table("out", duplicates="pairs.csv", where="not is_duplicate")
     assert [row.path for row in kept] == absolute("b.mp4" if twin == "a.mp4" else twin)
 

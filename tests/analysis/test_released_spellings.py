@@ -15,7 +15,7 @@ from video_features.cli.main import cli
 
 
 @pytest.fixture(autouse=True)
-def run(tmp_path, monkeypatch):
+def saved_outputs(tmp_path, monkeypatch):
     """Three videos, of which b is a copy of a."""
     monkeypatch.chdir(tmp_path)
     for name, seed in zip("abc", (0, 0, 1), strict=True):

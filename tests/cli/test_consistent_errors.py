@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import json
 import logging
-import shlex
 from pathlib import Path
 from typing import Any, NoReturn
 
 import numpy as np
 import pytest
-from click.testing import CliRunner, Result
 
 import video_features
 from support.media.media_files import gray_frames, write_video
 from support.outputs.viewer_run import write_features
+from support.running import run_line
 from video_features import SegmentRow, SettingsError
 from video_features._utils.logs import log_and_ignore
-from video_features.cli.main import cli
 from video_features.outputs.segments import render_segments
 
 
@@ -27,10 +25,6 @@ def saved_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_familie
     video = write_video(tmp_path / "a.mp4", gray_frames(5))
     write_features(tmp_path / "run", video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
     Path("rows.csv").write_text("path,start_seconds,end_seconds\na.mp4,0,0.1\n", encoding="utf-8")
-
-
-def run(line: str) -> Result:
-    return CliRunner().invoke(cli, shlex.split(line))
 
 
 def refuse_constant(name: str) -> NoReturn:
@@ -69,14 +63,14 @@ def refuse_constant(name: str) -> NoReturn:
     ],
 )
 def test_missing_input_exits_with_1(line: str) -> None:
-    result = run(line)
+    result = run_line(line)
     assert "missing" in result.output and "unexpected" not in result.output
     assert result.exit_code == 1, result.output
 
 
 def test_invalid_input_is_still_a_usage_error() -> None:
     Path("invalid.yaml").write_text("{", encoding="utf-8")
-    assert run("extract colour a.mp4 --config invalid.yaml").exit_code == 2
+    assert run_line("extract colour a.mp4 --config invalid.yaml").exit_code == 2
 
 
 @pytest.mark.parametrize(
@@ -90,7 +84,7 @@ def test_invalid_input_is_still_a_usage_error() -> None:
 def test_new_folder_that_is_named_like_a_file_is_reported(line: str, caplog: pytest.LogCaptureFixture) -> None:
     for output, expected in [("x.csv", 1), ("x.csv", 0), ("v1.2", 0)]:
         caplog.clear()
-        result = run(f"{line} -o {output}")
+        result = run_line(f"{line} -o {output}")
         assert result.exit_code == 0 and Path(output).is_dir(), result.output
         assert sum("is a folder, not a file" in message for message in caplog.messages) == expected
 
@@ -98,7 +92,7 @@ def test_new_folder_that_is_named_like_a_file_is_reported(line: str, caplog: pyt
 def test_summary_of_infinite_values_is_valid_json() -> None:
     rows = "path,start_seconds,end_seconds,ratio\na.mp4,0,0.1,1e999\n"
     Path("rows.csv").write_text(rows, encoding="utf-8")
-    summary = json.loads(run("table run --segments rows.csv --json").stdout, parse_constant=refuse_constant)
+    summary = json.loads(run_line("table run --segments rows.csv --json").stdout, parse_constant=refuse_constant)
     assert summary["rows"] == 1 and "ratio" in summary["columns"]
 
 

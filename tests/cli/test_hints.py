@@ -21,6 +21,7 @@ from PIL import Image
 import video_features
 from support.media.media_files import gray_frames, write_video
 from support.outputs.viewer_run import write_features
+from support.running import run_cli
 from video_features._utils.hints import EXTRACT, render
 from video_features._utils.logs import get_record_message
 from video_features._utils.option_names import preferred_option, to_option
@@ -141,9 +142,9 @@ def workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_familie
     write_features(tmp_path / "run", video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
 
 
-def run(line: str, name: str = "") -> str:
+def run_with_name(line: str, name: str = "") -> str:
     """Run a command with `name` in place of each `@`, and return what it prints."""
-    return CliRunner().invoke(cli, [word.replace("@", name) for word in line.split()]).output
+    return run_cli(*[word.replace("@", name) for word in line.split()]).output
 
 
 def write_inputs(name: str) -> None:
@@ -201,7 +202,7 @@ def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
     messages = []
     for name in ("an ordinary name", AWKWARD_NAME):
         write_inputs(name)
-        printed = re.sub(r'"elapsed_seconds": [\d.]+', "", run(line, name))
+        printed = re.sub(r'"elapsed_seconds": [\d.]+', "", run_with_name(line, name))
         messages.append([text.replace(name, "@") for text in printed.splitlines() if name in text])
     ordinary, awkward = messages
     assert awkward == ordinary
@@ -231,15 +232,15 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
     (plan,) = video_features.plan("missing.mp4", "quality")
     texts.append(plan.reasons["quality"])
     assert set(map(type, texts)) == {str}  # `yaml.safe_dump` rejects a subclass
-    assert f"{cause}; set --source-fps, such as 25" in run("status out")
-    assert f"{cause}; set --source-fps, such as 25" in run("status out --json")
+    assert f"{cause}; set --source-fps, such as 25" in run_with_name("status out")
+    assert f"{cause}; set --source-fps, such as 25" in run_with_name("status out --json")
 
     log = Path("out/outcomes.jsonl")
     entries = [json.loads(line) for line in log.read_text(encoding="utf-8").splitlines()]
     for entry in entries:
         entry.pop("reason_parts", None)  # as older releases wrote it
     log.write_text("".join(f"{json.dumps(entry)}\n" for entry in entries), encoding="utf-8")
-    assert f"{cause}; set source_fps, such as 25" in run("status out")
+    assert f"{cause}; set source_fps, such as 25" in run_with_name("status out")
 
 
 @pytest.mark.parametrize("options", [[], ["--log-json"]])

@@ -8,13 +8,12 @@ from typing import Any
 
 import numpy as np
 import pytest
-from click.testing import CliRunner
 
 import video_features
 from support.media.media_files import gray_frames, write_video
 from support.outputs.viewer_run import write_features
+from support.running import run_line
 from video_features import SettingsError, Video, extract, load
-from video_features.cli.main import cli
 from video_features.cli.runs.extract import USUAL_OPTIONS
 
 
@@ -25,12 +24,8 @@ def workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_familie
     write_features(tmp_path / "run", video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
 
 
-def run(line: str) -> str:
-    return CliRunner().invoke(cli, line.split()).output
-
-
 def test_the_options_in_the_help_of_extract_exist() -> None:
-    general, of_feature = run("extract --help"), run("extract resnet -h")
+    general, of_feature = run_line("extract --help").output, run_line("extract resnet -h").output
     for option in USUAL_OPTIONS:
         assert option in general and option in of_feature
 
@@ -60,7 +55,7 @@ def test_an_error_names_the_keyword_or_option_that_was_written(
         with pytest.raises(video_features.VideoFeaturesError) as error:
             extract("a.mp4", feature, **keywords)
         assert list_named(names, str(error.value)) == {name}
-        printed = run(f"extract {feature} a.mp4 --{name.replace('_', '-')} {value}")
+        printed = run_line(f"extract {feature} a.mp4 --{name.replace('_', '-')} {value}").output
         assert list_named(names, printed.partition("Error:")[2]) == {name}
 
 
@@ -69,10 +64,10 @@ def test_sections_config_files_and_main_py_keep_the_spelling_too(name: str) -> N
     with pytest.raises(SettingsError, match=f"^{name} must be a number"):
         extract("a.mp4", "colour", colour={name: "one"})
     Path("run.yaml").write_text(f"feature: colour\n{name}: one\n")
-    assert f"Error: {name} must be a number" in run("extract --config run.yaml a.mp4")
+    assert f"Error: {name} must be a number" in run_line("extract --config run.yaml a.mp4").output
     Path("audio.yaml").write_text(f"feature: vggish\n{name}: 1\n")
-    assert f"unknown setting of vggish '{name}'" in run("extract --config audio.yaml a.mp4")
-    assert f"Error: {name} must be a number" in run(f"feature_type=colour video_paths=a.mp4 {name}=one")
+    assert f"unknown setting of vggish '{name}'" in run_line("extract --config audio.yaml a.mp4").output
+    assert f"Error: {name} must be a number" in run_line(f"feature_type=colour video_paths=a.mp4 {name}=one").output
 
 
 @pytest.mark.parametrize("name", ["fps", "extraction_fps"])
@@ -88,7 +83,7 @@ def test_former_names_of_other_commands_are_kept_too(name: str) -> None:
     keywords: dict[str, Any] = {name: "gif"}
     with pytest.raises(SettingsError, match=f"unknown {name} 'gif'"):
         list(video_features.convert("run", output="copy", **keywords))
-    assert f"invalid value for '--{name}'" in run(f"convert run --{name} gif -o copy")
+    assert f"invalid value for '--{name}'" in run_line(f"convert run --{name} gif -o copy").output
 
 
 @pytest.mark.parametrize("function", ["load_features", "open_index"])
@@ -116,18 +111,18 @@ def test_usual_names_lead_to_ours(feature: str, name: str, in_python: str, in_co
     keywords: dict[str, Any] = {name: 1}
     with pytest.raises(SettingsError, match=in_python):
         extract("a.mp4", feature, **keywords)
-    assert re.search(in_command, run(f"extract {feature} a.mp4 --{name.replace('_', '-')} 1"))
+    assert re.search(in_command, run_line(f"extract {feature} a.mp4 --{name.replace('_', '-')} 1").output)
 
 
 def test_no_setting_is_suggested_that_the_feature_lacks() -> None:
-    assert "--stack-size" not in run("extract colour a.mp4 --num-frames 8")
-    assert "--fps" not in run("extract vggish a.mp4 --frame-rate 1")
+    assert "--stack-size" not in run_line("extract colour a.mp4 --num-frames 8").output
+    assert "--fps" not in run_line("extract vggish a.mp4 --frame-rate 1").output
 
 
 def test_the_suggested_time_ranges_work() -> None:
     assert len(load("colour").extract(Video("a.mp4", start_seconds=0, end_seconds=0.01))) == 1
     Path("ranges.csv").write_text("path,start_seconds,end_seconds\na.mp4,0,0.01\n")
-    assert "done: a.mp4 [0-0.01 s]" in run("extract colour --from-list ranges.csv")
+    assert "done: a.mp4 [0-0.01 s]" in run_line("extract colour --from-list ranges.csv").output
 
 
 @pytest.mark.parametrize(
@@ -135,7 +130,7 @@ def test_the_suggested_time_ranges_work() -> None:
     [("0", "write cuda:0"), ("GPU:1", "write cuda:1"), ("tpu", "write cpu, mps"), ("0,1", "--devices cuda:0,cuda:1")],
 )
 def test_a_wrong_device_name_gets_the_spelling(name: str, hint: str) -> None:
-    assert hint in run(f"extract colour a.mp4 --device {name}")
+    assert hint in run_line(f"extract colour a.mp4 --device {name}").output
 
 
 @pytest.mark.parametrize(

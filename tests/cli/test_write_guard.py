@@ -8,7 +8,6 @@ from __future__ import annotations
 import errno
 import os
 import pickle
-import shlex
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -16,13 +15,13 @@ from pathlib import Path
 import click
 import numpy as np
 import pytest
-from click.testing import CliRunner, Result
 
 import video_features
 from plugins import colour
 from support.media.media_files import write_video
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import write_features
+from support.running import run_line
 from video_features import OutputError, SegmentRow, SegmentTable, SettingsError
 from video_features.cli.main import cli
 
@@ -66,10 +65,6 @@ NOT_DESTINATIONS = {
     "view": "folder host segments video",
     "recipes": "name",
 }
-
-
-def run(line: str) -> Result:
-    return CliRunner().invoke(cli, shlex.split(line), catch_exceptions=False)
 
 
 def read_files() -> dict[Path, bytes]:
@@ -127,12 +122,12 @@ def test_a_named_file_is_replaced_unless_it_is_an_input(line: str, name: str) ->
             link(file, name)
             before = read_files()
             for spelling in (name, f"new/../{name}", Path(name).absolute().as_uri()):
-                done = run(line.format(spelling))
+                done = run_line(line.format(spelling))
                 assert done.exit_code == 2 and "is an input" in done.output, (file, done.output)
             assert read_files() == before
             Path(name).unlink()
     Path(name).write_text("old")
-    assert run(line.format(name)).exit_code == 0
+    assert run_line(line.format(name)).exit_code == 0
     assert Path(name).read_bytes() != b"old"
 
 
@@ -140,8 +135,8 @@ def test_a_named_file_is_replaced_unless_it_is_an_input(line: str, name: str) ->
 def test_the_destination_is_checked_before_the_work(line: str, name: str) -> None:
     shutil.rmtree("run")  # the work would fail with another message
     Path(name).mkdir()
-    assert "found a folder" in run(line.format(name)).output
-    assert "a.mp4 is not a folder" in run(line.format(f"a.mp4/new/{name}")).output
+    assert "found a folder" in run_line(line.format(name)).output
+    assert "a.mp4 is not a folder" in run_line(line.format(f"a.mp4/new/{name}")).output
 
 
 @pytest.mark.slow
@@ -152,14 +147,14 @@ def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
         file.parent.mkdir(parents=True)
         file.write_text("path,start_seconds,end_seconds,id\nmine.mp4,1,2,x\n")
         before = read_files()
-        done = run(line)
+        done = run_line(line)
         assert done.exit_code == 1 and f"{file} was not written by" in done.output
         assert read_files() == before
         shutil.rmtree("out")
-    assert [run(line).exit_code, run(line).exit_code] == [0, 0]
+    assert [run_line(line).exit_code, run_line(line).exit_code] == [0, 0]
     edited = Path("out", names.split()[0])
     edited.write_bytes(content := edited.read_bytes() + b"\n")
-    assert run(line).exit_code == 1 and edited.read_bytes() == content
+    assert run_line(line).exit_code == 1 and edited.read_bytes() == content
 
 
 @pytest.mark.slow
@@ -173,10 +168,10 @@ def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
     ],
 )
 def test_folders_without_a_journal_are_recognized_by_their_content(line: str) -> None:
-    assert run(line).exit_code == 0
+    assert run_line(line).exit_code == 0
     (journal,) = Path("out").glob(".*.jsonl")
     journal.unlink()
-    done = run(line)
+    done = run_line(line)
     assert done.exit_code == 0, done.output
 
 
@@ -185,7 +180,7 @@ def test_folders_without_a_journal_are_recognized_by_their_content(line: str) ->
     "line", [*(line.format(name) for line, name in FILES.values()), *(line for line, _ in FOLDERS.values())]
 )
 def test_a_failed_write_leaves_the_old_files_whole(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert run(line).exit_code == 0
+    assert run_line(line).exit_code == 0
     before = read_files()
 
     def fail(temporary: Path, path: Path) -> None:
@@ -193,18 +188,18 @@ def test_a_failed_write_leaves_the_old_files_whole(line: str, monkeypatch: pytes
 
     with monkeypatch.context() as patch:
         patch.setattr(Path, "replace", fail)
-        assert "No space left" in run(line).output
+        assert "No space left" in run_line(line).output
     assert read_files() == before and not list(Path().rglob("*.tmp"))
-    assert run(line).exit_code == 0
+    assert run_line(line).exit_code == 0
 
 
 @pytest.mark.slow
 def test_an_own_file_that_became_an_input_is_kept() -> None:
-    assert run("view run --video a -o out").exit_code == run("cut parts.csv -o out").exit_code == 0
+    assert run_line("view run --video a -o out").exit_code == run_line("cut parts.csv -o out").exit_code == 0
     write_features(Path("again"), Path("out/video.mp4").absolute(), "clip", np.eye(4, dtype=np.float32))
     before = read_files()
-    assert "video.mp4 is an input" in run("view again -o out").output
-    assert "metadata.csv is an input" in run("cut out/metadata.csv -o out --overwrite --fps 5").output
+    assert "video.mp4 is an input" in run_line("view again -o out").output
+    assert "metadata.csv is an input" in run_line("cut out/metadata.csv -o out --overwrite --fps 5").output
     assert read_files() == before
 
 
@@ -212,24 +207,24 @@ def test_saved_files_and_videos_are_inputs_under_the_name_of_a_table() -> None:
     shutil.copy("a.mp4", "video.csv")
     write_features(Path("run"), Path("video.csv").absolute(), "clip", np.eye(4, dtype=np.float32), "ViT-B_32")
     for name in ("video.csv", "run/clip/ViT-B_32/b_clip.json"):
-        assert "is an input" in run(f"table run --save {name}").output
+        assert "is an input" in run_line(f"table run --save {name}").output
 
 
 def test_a_frame_of_a_folder_of_images_is_an_input() -> None:
     Path("frames").mkdir()
     Path("frames/1.png").write_text("a frame")
     write_features(Path("run"), Path("frames").absolute(), "clip", np.eye(4, dtype=np.float32), "ViT-B_32")
-    assert "is an input" in run("search run --like a.mp4@1 --contact-sheet frames/1.png").output
+    assert "is an input" in run_line("search run --like a.mp4@1 --contact-sheet frames/1.png").output
 
 
 def test_two_outputs_cannot_share_a_file() -> None:
     Path("x.csv").symlink_to("x.png")
-    assert "two outputs" in run("search run --like a.mp4@1 --save x.csv --contact-sheet x.png").output
+    assert "two outputs" in run_line("search run --like a.mp4@1 --save x.csv --contact-sheet x.png").output
 
 
 def test_config_replaces_nothing() -> None:
     before = read_files()
-    assert run("config colour -o labels.csv").exit_code == 1 and read_files() == before
+    assert run_line("config colour -o labels.csv").exit_code == 1 and read_files() == before
 
 
 def test_extract_keeps_other_files_in_the_folder_of_a_recipe() -> None:
@@ -238,12 +233,12 @@ def test_extract_keeps_other_files_in_the_folder_of_a_recipe() -> None:
     published = Path("out/mine/a.npy")
     published.parent.mkdir(parents=True)
     published.write_text("published features")
-    done = run("extract --recipe mine.yaml a.mp4 -o out")
+    done = run_line("extract --recipe mine.yaml a.mp4 -o out")
     assert "was not written by `extract`" in done.output and published.read_text() == "published features"
     published.unlink()
-    assert run("extract --recipe mine.yaml a.mp4 -o out").exit_code == 0
+    assert run_line("extract --recipe mine.yaml a.mp4 -o out").exit_code == 0
     shutil.rmtree("out/.video_features/recipes")  # as after a kill
-    assert run("extract --recipe mine.yaml a.mp4 -o out").exit_code == 0
+    assert run_line("extract --recipe mine.yaml a.mp4 -o out").exit_code == 0
 
 
 @pytest.mark.slow

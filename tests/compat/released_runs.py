@@ -41,6 +41,6 @@ def prepare(folder: Path) -> None:
     )
 
 
-def run(name: str) -> Result:
+def run_saved_command(name: str) -> Result:
     """Run the command of an output folder, in the current folder."""
     return CliRunner().invoke(cli, ["extract", *shlex.split(f"{COMMANDS[name]} {GIVEN} --output-path {name}")])

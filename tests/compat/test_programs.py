@@ -20,7 +20,7 @@ from video_features.cli.main import cli
 PROGRAMS = Path(__file__).with_name("programs.txt")
 
 
-def run(line: str) -> None:
+def print_command_output(line: str) -> None:
     """Run a command, and print what it prints, and the exit status if it is not 0."""
     first, *words = shlex.split(portable(line))
     if first == "python":
@@ -45,7 +45,13 @@ def test_released_programs_print_the_same(
     for folder in ("one", "two"):
         (tmp_path / "videos" / folder).mkdir(parents=True)
         shutil.copy2(tmp_path / "a.mp4", tmp_path / "videos" / folder)
-    known = {"run": run, "json": json, "frames": np.stack(list(gray_frames(3))), "Path": Path, "np": np}
+    known = {
+        "run": print_command_output,
+        "json": json,
+        "frames": np.stack(list(gray_frames(3))),
+        "Path": Path,
+        "np": np,
+    }
     options = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     found = doctest.testfile(str(PROGRAMS), module_relative=False, globs=known, optionflags=options, encoding="utf-8")
     assert found.failed == 0, capsys.readouterr().out

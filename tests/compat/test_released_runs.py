@@ -39,7 +39,7 @@ def test_rerun_skips_every_video(folder: Path) -> None:
     for name in filter_formats(released_runs.COMMANDS):
         for is_first in (True, False):
             before = contents(folder / name)
-            found = released_runs.run(name)
+            found = released_runs.run_saved_command(name)
             assert found.exit_code == (name == "failed"), (name, found.output)
             assert "done: " not in found.output and "skipped: " in found.output, (name, found.output)
             # The inputs are in another place than at extraction, and a shard has their paths in its rows.

@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from support.media.cut_files import H264, cut_one, read_numbers, write_numbered
 from support.media.ffmpeg_cli import ffmpeg
 from support.mocks.servers import serving, set_proxies
+from support.running import run_cli
 from video_features import OutputError, SegmentRow, SegmentTable, SettingsError, cut, read_segment_table
 from video_features.cli.main import cli
 from video_features.media.encoding.video_encoder import VideoEncoder
@@ -50,10 +51,6 @@ def read_metadata() -> list[dict[str, str]]:
 
 def list_files() -> list[str]:
     return sorted({path.name for path in Path("clips").iterdir()} - {".cut.jsonl", ".cut.lock", "metadata.csv"})
-
-
-def run(*words: str) -> Any:
-    return CliRunner().invoke(cli, ["cut", *words])
 
 
 def test_files_are_named_after_id_or_source_and_times() -> None:
@@ -133,8 +130,8 @@ def test_the_suggested_video_root_finds_the_videos(path: str) -> None:
     Path("a.mp4").rename("new/a.mp4")
     for table, root in [("table.csv", "DIR"), ("new/table.csv", "new")]:
         SegmentTable([row(path=path)]).save(table)
-        assert f"--video-root {root}" in run(table, "-o", "clips").stderr
-    assert run("table.csv", "-o", "clips", "--video-root", "new").exit_code == 0
+        assert f"--video-root {root}" in run_cli("cut", table, "-o", "clips").stderr
+    assert run_cli("cut", "table.csv", "-o", "clips", "--video-root", "new").exit_code == 0
     assert read_numbers(Path("clips/a_1_1.2.mp4")) == list(range(25, 30))
     assert statuses(row(path=path), video_root="new") == ["skipped"]
 
@@ -159,7 +156,7 @@ def test_resuming_survives_moved_sources() -> None:
 
 @pytest.mark.parametrize(("table", "advice"), [(".", "--format csv"), ("a.mp4", "start_seconds")])
 def test_a_folder_or_video_is_not_a_table(table: str, advice: str) -> None:
-    result = run(table, "-o", "clips")
+    result = run_cli("cut", table, "-o", "clips")
     assert result.exit_code == 2 and advice in result.stderr
 
 
@@ -266,22 +263,22 @@ def test_a_stopped_run_leaves_only_whole_files(error: Exception, status: int, mo
     write = VideoEncoder.write
     with monkeypatch.context() as patch:
         patch.setattr(VideoEncoder, "write", fail_in_second_clip)
-        assert run("table.csv", "-o", "clips").exit_code == status
+        assert run_cli("cut", "table.csv", "-o", "clips").exit_code == status
     assert list_files() == [line["file_name"] for line in read_metadata()] == ["a_0_0.2.mp4"]
-    result = run("table.csv", "-o", "clips")
+    result = run_cli("cut", "table.csv", "-o", "clips")
     assert result.exit_code == 0 and "2 done, 1 skipped" in result.stderr
 
 
 def test_the_command_reports_each_row() -> None:
     SegmentTable([row(1, 1.6), row(path="missing.mp4")]).save("table.csv")
-    result = run("table.csv", "-o", "copies", "--copy")
+    result = run_cli("cut", "table.csv", "-o", "copies", "--copy")
     assert result.exit_code == 1 and "0.20 s before" in result.stderr and "missing.mp4" in result.stderr
     SegmentTable([row(1, 1.6), row()]).save("table.csv")
-    result = run("table.csv", "-o", "clips", "--frames", "10", "--size", "16x16", "--log-json")
+    result = run_cli("cut", "table.csv", "-o", "clips", "--frames", "10", "--size", "16x16", "--log-json")
     *outcomes, summary = map(json.loads, result.stderr.splitlines())
     assert result.exit_code == 0 and {outcome["frames"] for outcome in outcomes} == {10, None}
     assert summary == {"event": "summary", "done": 1, "skipped": 0, "failed": 0, "too_short": 1, "left": 0}
-    assert run("table.csv", "-o", "clips", "--copy", "--fps", "16").exit_code == 2
+    assert run_cli("cut", "table.csv", "-o", "clips", "--copy", "--fps", "16").exit_code == 2
 
 
 @pytest.mark.parametrize(

@@ -238,7 +238,7 @@ def parse_all(page: str) -> None:
             parse(words)
 
 
-def run(words: list[str], folder: Path) -> int | str | None:
+def run_example_command(words: list[str], folder: Path) -> int | str | None:
     """Run a command as a shell in `folder` would, and return its exit status."""
     expanded: list[str] = []
     for word in words:
@@ -269,7 +269,7 @@ def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | N
     for root in ("output", "features"):  # outputs that the page reads, perhaps without a command for them
         if read := [feature for feature in registry.names() if re.search(rf"{root}/{feature}\b", code)]:
             words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "-o", root]
-            assert run(words, folder) == 0
+            assert run_example_command(words, folder) == 0
     session = {} if session is None else session
     session |= {"__name__": "example", "__file__": name, "frames": np.zeros((50, 64, 64, 3), np.uint8)}
     count = 0
@@ -280,6 +280,6 @@ def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | N
             continue
         for words in commands(text):
             if is_runnable(words, folder):
-                assert run(words, folder) in (0, None), f"{name}: {words}"
+                assert run_example_command(words, folder) in (0, None), f"{name}: {words}"
                 count += 1
     return count

@@ -15,7 +15,7 @@ import pytest
 import torch
 import torchvision
 import transformers
-from doc_examples import blocks, commands, run
+from doc_examples import blocks, commands, run_example_command
 from PIL import Image
 
 import video_features
@@ -113,7 +113,7 @@ def test_command_replaces_fragment(title, script_globals, folder, tmp_path, monk
     feature, source = words[2:4]
     if Path(f"{feature}.pth").exists():
         words += ["--weights", f"{feature}.pth"]
-    assert run([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
+    assert run_example_command([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
     actual = load_features(tmp_path, video=source).embeddings
     np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
 
@@ -129,7 +129,7 @@ def run_file(script_globals, folder, tmp_path, monkeypatch):
         assert len(code.splitlines()) <= 25
         words = shlex.split(shell, comments=True)  # `commands` would replace the file
         Path(words[2]).write_text(code)
-        assert run([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
+        assert run_example_command([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
         return {features.name: features for features in video_features.iter_features(tmp_path)}
 
     return run_section

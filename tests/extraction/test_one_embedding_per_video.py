@@ -13,7 +13,8 @@ from click.testing import CliRunner
 
 from plugins import colour
 from support.media.media_files import write_audio, write_video
-from video_features import SettingsError, Video, extract, load_features, plan, search
+from support.running import extract_as_planned
+from video_features import SettingsError, Video, extract, load_features, search
 from video_features.cli.main import cli
 from video_features.models import registry
 from video_features.models.base import ClipModel
@@ -49,14 +50,8 @@ def families(installed_families: None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: modules)
 
 
-def run(feature: str, video: Any = FRAMES, **settings: Any) -> Any:
-    """Return the features, after checking that a dry run predicts their shape."""
-    settings = {"source_fps": 10, "runtime": "torch", **settings}
-    (planned,) = plan(video, feature, **settings)
-    (outcome,) = extract(video, feature, **settings)
-    assert outcome.features is not None, outcome.reason
-    assert planned.shapes[feature] == outcome.features.shapes
-    return outcome.features
+def embed(feature: str, video: Any = FRAMES, **settings: Any) -> Any:
+    return extract_as_planned(feature, video, **{"source_fps": 10, "runtime": "torch", **settings})
 
 
 @pytest.mark.parametrize(
@@ -70,7 +65,7 @@ def run(feature: str, video: Any = FRAMES, **settings: Any) -> Any:
     ],
 )
 def test_per_video_is_the_mean(feature: str, video: Any, settings: Any, level: float, times: Any) -> None:
-    features = run(feature, video, per="video", **settings)
+    features = embed(feature, video, per="video", **settings)
     assert features.embeddings[:, 0] == pytest.approx([level])
     assert (*features.start_seconds, *features.end_seconds) == pytest.approx(times)
 
@@ -82,25 +77,25 @@ def test_per_video_covers_a_sparsely_sampled_range(
 ) -> None:
     frames = list(FRAMES.repeat(2, axis=1).repeat(2, axis=2))
     path = write_video(tmp_path / "a.avi", frames, fps=Fraction(10), codec="rawvideo", pix_fmt="bgr24")
-    features = run("colour", Video(path, start, end), per="video", source_fps=None, **settings)
+    features = embed("colour", Video(path, start, end), per="video", source_fps=None, **settings)
     assert (*features.start_seconds, *features.end_seconds) == pytest.approx(expected)
 
 
 def test_per_video_weights_uneven_steps_by_their_duration() -> None:
     frames = np.repeat(np.array([0, 200], np.uint8), [30, 10])[:, None, None, None] * np.ones((16, 16, 3), np.uint8)
-    assert run("colour", frames, per="video", min_change=0.1).embeddings[:, 0] == pytest.approx([50])
+    assert embed("colour", frames, per="video", min_change=0.1).embeddings[:, 0] == pytest.approx([50])
 
 
 def test_per_video_keeps_unit_length(monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(monkeypatch, is_normalized=True)
     mean = np.array([59.5, 59.5, 59.5, 1, 1])
-    assert run("colour", per="video").embeddings[0] == pytest.approx(mean / np.linalg.norm(mean))
+    assert embed("colour", per="video").embeddings[0] == pytest.approx(mean / np.linalg.norm(mean))
 
 
 def test_per_video_pools_audio(tmp_path: Path) -> None:
     audio = write_audio(tmp_path / "a.wav", np.repeat(np.array([0, 16384], np.int16), 8000)[:, None])
-    pooled = run("loudness", audio, per="video")
-    assert pooled.embeddings[0] == pytest.approx(run("loudness", audio).embeddings.mean(axis=0))
+    pooled = embed("loudness", audio, per="video")
+    assert pooled.embeddings[0] == pytest.approx(embed("loudness", audio).embeddings.mean(axis=0))
     assert (*pooled.start_seconds, *pooled.end_seconds) == (0, 1)
 
 
@@ -116,7 +111,7 @@ def test_pooled_clips_are_saved_resumed_and_searched(format: str, tmp_path: Path
 
 def test_per_video_is_refused_with_shots() -> None:
     with pytest.raises(SettingsError, match='per="video" cannot be combined with segments="shots"'):
-        run("colour", per="video", segments="shots")
+        embed("colour", per="video", segments="shots")
 
 
 @pytest.mark.parametrize(
@@ -129,12 +124,12 @@ def test_per_video_is_refused_with_shots() -> None:
     ],
 )
 def test_a_total_spreads_clips_over_the_video(video: Any, total: int, clips: Any) -> None:
-    assert run("levels", video, extraction_total=total).embeddings == pytest.approx(np.array(clips), abs=1)
+    assert embed("levels", video, extraction_total=total).embeddings == pytest.approx(np.array(clips), abs=1)
 
 
 def test_a_total_gives_each_segment_a_clip(tmp_path: Path) -> None:
     (table := tmp_path / "parts.csv").write_text("path,start_seconds,end_seconds\narray,0,0.4\narray,2,4\n")
-    assert run("levels", extraction_total=4, segments=table).embeddings.tolist() == [[0, 1, 2, 3], [22, 27, 32, 37]]
+    assert embed("levels", extraction_total=4, segments=table).embeddings.tolist() == [[0, 1, 2, 3], [22, 27, 32, 37]]
 
 
 def test_a_shared_total_applies_only_to_the_per_frame_models() -> None:

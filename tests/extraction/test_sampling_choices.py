@@ -16,6 +16,7 @@ from support.media.media_files import tones, write_audio, write_video
 from support.media.numbered_frames import cut_before, numbered
 from support.models import transparent_models
 from support.models.transparent_models import RATE, Clips, Frames, Pixels
+from support.running import extract_as_planned
 from video_features import MediaError, SettingsError, Video, align, extract, load, load_features, plan, search
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
@@ -53,14 +54,8 @@ def video(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return write_audio(tmp_path_factory.mktemp("sampling") / "a.mkv", AUDIO, rate=RATE, pictures=list(FRAMES))
 
 
-def run(feature: str, source: Any = FRAMES, **settings: Any) -> Any:
-    """Return the features, after checking that a dry run predicts their shape."""
-    settings = {"source_fps": 25, **settings}
-    (planned,) = plan(source, feature, **settings)
-    (outcome,) = extract(source, feature, **settings)
-    assert outcome.features is not None, outcome.reason
-    assert planned.shapes[feature] == outcome.features.shapes
-    return outcome.features
+def embed(feature: str, source: Any = FRAMES, **settings: Any) -> Any:
+    return extract_as_planned(feature, source, **{"source_fps": 25, **settings})
 
 
 def list_frames(features: Any) -> list[list[int]]:
@@ -81,14 +76,14 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, owner: type, name: str) -> list
 
 
 def test_frame_step_gives_clips_and_pairs_their_frames() -> None:
-    clips = run("clips", frame_step=10)
+    clips = embed("clips", frame_step=10)
     assert clips.embeddings.tolist() == [[0, 10, 20, 30], [40, 50, 60, 70]]
     assert (clips.end_seconds.tolist(), clips.fps) == ([1.6, 3.2], 2.5)
-    assert run("pairs", frame_step=20).embeddings.tolist() == [[20, 20040, 40060, 60080]]
+    assert embed("pairs", frame_step=20).embeddings.tolist() == [[20, 20040, 40060, 60080]]
 
 
 def test_total_may_exceed_the_frames() -> None:
-    features = run("frames", FRAMES[:2], extraction_total=4, sampling="first")
+    features = embed("frames", FRAMES[:2], extraction_total=4, sampling="first")
     assert list_frames(features) == [[0], [0], [1], [1]]
     assert features.start_seconds.tolist() == [0, 0.02, 0.04, 0.06]
 
@@ -97,16 +92,16 @@ def test_total_may_exceed_the_frames() -> None:
 def test_frames_do_not_depend_on_the_container(suffix: str, tmp_path: Path) -> None:
     path = write_video(tmp_path / f"a.{suffix}", numbered(62), fps=Fraction(30))
     for settings in ({"fps": 3, "sampling": "first"}, {"frame_step": 10}):
-        assert list_frames(run("frames", path, **settings)) == [[k] for k in range(0, 62, 10)]
+        assert list_frames(embed("frames", path, **settings)) == [[k] for k in range(0, 62, 10)]
     for settings in ({"steps": 31}, {"every": "2f"}, {"every": "1/15s"}):
-        assert list_frames(run("frames", path, **settings)) == [[k, k + 1] for k in range(0, 62, 2)]
+        assert list_frames(embed("frames", path, **settings)) == [[k, k + 1] for k in range(0, 62, 2)]
 
 
 def test_first_frame_of_a_video_that_starts_after_its_audio(tmp_path: Path) -> None:
     path = write_audio(tmp_path / "a.mkv", AUDIO, rate=RATE, pictures=numbered(50), picture_pts=lambda k: k + 3)
-    assert list_frames(run("frames", path, fps=1, sampling="first")) == [[0], [25]]
+    assert list_frames(embed("frames", path, fps=1, sampling="first")) == [[0], [25]]
     for feature in ("frames", "samples"):
-        assert run(feature, path, every="1s").end_seconds.tolist() == [1.12, 2.12]
+        assert embed(feature, path, every="1s").end_seconds.tolist() == [1.12, 2.12]
 
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
@@ -120,13 +115,13 @@ def test_overlapping_segments_that_start_within_a_frame(codec: str, tmp_path: Pa
         ({"extraction_total": 2, "sampling": "linspace"}, [51, 125, 101, 149, 199, 199]),
         ({"every": "40f", "window": "1f"}, [51, 91, 101, 141, 199]),
     ]:
-        assert list_frames(run("frames", path, segments=str(table), **settings)) == [[frame] for frame in frames]
+        assert list_frames(embed("frames", path, segments=str(table), **settings)) == [[frame] for frame in frames]
 
 
 @pytest.mark.parametrize("sampling", ["middle", "first"])
 @pytest.mark.parametrize("stride", [1, 2])
 def test_first_clip_of_a_range_that_starts_within_a_frame(video: Path, sampling: str, stride: int) -> None:
-    features = run("clips", Video(video, 2.01, 3), every="1s", frame_step=stride, sampling=sampling)
+    features = embed("clips", Video(video, 2.01, 3), every="1s", frame_step=stride, sampling=sampling)
     np.testing.assert_array_equal(features.embeddings, [51 + stride * np.arange(4)])
 
 
@@ -146,8 +141,8 @@ def test_features_of_one_run_choose_their_own_frames(settings: Any, frames: list
 
 
 def test_a_range_gets_the_step_whose_frame_it_shows() -> None:
-    assert list_frames(run("frames", frame_step=25).between(0.9, 1.9, rule="midpoint")) == [[25]]
-    assert list_frames(run("frames", frame_step=25).between(1.1, 2.1, rule="midpoint")) == [[50]]
+    assert list_frames(embed("frames", frame_step=25).between(0.9, 1.9, rule="midpoint")) == [[25]]
+    assert list_frames(embed("frames", frame_step=25).between(1.1, 2.1, rule="midpoint")) == [[50]]
 
 
 @pytest.mark.parametrize("has_table", [False, True])
@@ -160,18 +155,18 @@ def test_padding_and_normalization(given: Any, has_table: bool, monkeypatch: pyt
     frames = np.random.default_rng(0).integers(0, 256, (2, 1, 4, 3), np.uint8)
     padded = np.pad(frames, [(0, 0), (1, 2), (0, 0), (0, 0)]) / 255
     expected = (padded - (0.5 if "mean" in given else mean)) / ([1, 2, 3] if "std" in given else std)
-    actual = run("pixels", frames, pad_to_square=True, **given).embeddings
+    actual = embed("pixels", frames, pad_to_square=True, **given).embeddings
     np.testing.assert_allclose(actual, expected.transpose(0, 3, 1, 2).reshape(2, -1), atol=1e-6)
 
 
 def test_window_has_the_frames_that_are_displayed_in_it() -> None:
-    assert list_frames(run("frames", fps=2, every="1.1s")) == [[6, 18], [31, 43], [56, 68, 81], [93]]
+    assert list_frames(embed("frames", fps=2, every="1.1s")) == [[6, 18], [31, 43], [56, 68, 81], [93]]
 
 
 @pytest.mark.parametrize("rate", [{}, {"fps": 25}])
 def test_centered_clip_for_each_frame(rate: Any) -> None:
     expected = (np.arange(20)[:, None] + np.arange(-8, 8)).clip(0, 19)
-    features = run("clips", FRAMES[:20], stack_size=16, every="1f", anchor="center", **rate)
+    features = embed("clips", FRAMES[:20], stack_size=16, every="1f", anchor="center", **rate)
     np.testing.assert_array_equal(features.embeddings, expected)
 
 
@@ -186,7 +181,9 @@ def test_centered_clip_for_each_frame(rate: Any) -> None:
 )
 @pytest.mark.parametrize("every", ["1s", "25f"])
 def test_default_window_is_the_own_clip(rate: Any, offsets: list[int], every: str) -> None:
-    np.testing.assert_array_equal(run("clips", every=every, **rate).embeddings, np.add.outer([0, 25, 50, 75], offsets))
+    np.testing.assert_array_equal(
+        embed("clips", every=every, **rate).embeddings, np.add.outer([0, 25, 50, 75], offsets)
+    )
 
 
 @pytest.mark.parametrize(
@@ -201,12 +198,12 @@ def test_default_window_is_the_own_clip(rate: Any, offsets: list[int], every: st
 )
 def test_audio_model_hears_its_window(video: Path, settings: Any, within: Any, windows: Any) -> None:
     expected = [hear(*window, within).reshape(-1, RATE // 10).mean(0) for window in windows]
-    np.testing.assert_allclose(run("samples", Video(video, *within), **settings).embeddings, expected, atol=1e-6)
+    np.testing.assert_allclose(embed("samples", Video(video, *within), **settings).embeddings, expected, atol=1e-6)
 
 
 def test_audio_file_has_its_own_duration(tmp_path: Path) -> None:
     path = write_audio(tmp_path / "a.wav", AUDIO, rate=RATE)
-    features = run("samples", path, every="2.45s")
+    features = embed("samples", path, every="2.45s")
     assert features.end_seconds.tolist() == [2.45, 2.5]
     np.testing.assert_allclose(features[1], hear(2.45, 2.55))
     with pytest.raises(MediaError, match="no video whose frames could be counted"):
@@ -215,17 +212,17 @@ def test_audio_file_has_its_own_duration(tmp_path: Path) -> None:
 
 def test_codec_padding_starts_no_step(tmp_path: Path) -> None:
     path = write_audio(tmp_path / "a.m4a", AUDIO, rate=RATE, codec="aac")
-    assert run("samples", path, every="1.25s").end_seconds.tolist() == [1.25, 2.5]
+    assert embed("samples", path, every="1.25s").end_seconds.tolist() == [1.25, 2.5]
 
 
 def test_video_without_audio_is_silent(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    features = run("samples", write_video(tmp_path / "a.mp4", numbered(60)), every="1s")
+    features = embed("samples", write_video(tmp_path / "a.mp4", numbered(60)), every="1s")
     assert features.end_seconds.tolist() == [1, 2, 2.4] and not features.embeddings.any()
     assert "there is no audio" in caplog.text
 
 
 def test_clip_with_audio(video: Path) -> None:
-    clips = run("both", Video(video, 1, 2), every="0.5s", anchor="end").embeddings.reshape(2, 4, -1)
+    clips = embed("both", Video(video, 1, 2), every="0.5s", anchor="end").embeddings.reshape(2, 4, -1)
     assert clips[..., 0].tolist() == [[25, 25, 29, 34], [32, 37, 42, 47]]
     np.testing.assert_allclose(clips[..., 1:].reshape(2, -1), [hear(0.7, 1.5, (1, 2)), hear(1.2, 2, (1, 2))])
 
@@ -253,13 +250,13 @@ def test_all_features_have_the_same_steps(
 
 
 def test_per_pools_the_steps() -> None:
-    assert run("clips", every="1s", per="video").embeddings.tolist() == [[37.5, 38.5, 39.5, 40.5]]
+    assert embed("clips", every="1s", per="video").embeddings.tolist() == [[37.5, 38.5, 39.5, 40.5]]
 
 
 @pytest.mark.parametrize("fps", ["24", "30", "30000/1001"])
 @pytest.mark.parametrize("steps", [16, 32])
 def test_align_divides_clips_equally_despite_rounded_timestamps(fps: str, steps: int, tmp_path: Path) -> None:
-    clips = run("clips", write_video(tmp_path / "a.mkv", numbered(128), fps=Fraction(fps)))
+    clips = embed("clips", write_video(tmp_path / "a.mkv", numbered(128), fps=Fraction(fps)))
     np.testing.assert_allclose(align([clips], steps=steps).embeddings, np.arange(128).reshape(steps, -1, 4).mean(1))
 
 
@@ -267,7 +264,7 @@ def test_align_divides_clips_equally_despite_rounded_timestamps(fps: str, steps:
 def test_align_pools_like_extract(steps: int) -> None:
     cells = np.arange(100) * steps // 100
     frames = [np.flatnonzero(cells == k).tolist() or [int((k + 0.5) * 100 / steps)] for k in range(steps)]
-    for features in (align([run("frames")], steps=steps), run("frames", steps=steps)):
+    for features in (align([embed("frames")], steps=steps), embed("frames", steps=steps)):
         np.testing.assert_allclose(features.embeddings, [np.eye(256)[inside].mean(0) for inside in frames], atol=1e-6)
         np.testing.assert_allclose(features.end_seconds, np.arange(1, steps + 1) * 4 / steps)
 
@@ -305,7 +302,7 @@ def test_combination_without_a_meaning_is_refused(feature: str, settings: Any, r
 
 
 def test_spread_clip_warns_that_it_ignores_the_rate(caplog: pytest.LogCaptureFixture) -> None:
-    assert run("clips", steps=1, fps=2).embeddings.tolist() == [[12, 37, 62, 87]]
+    assert embed("clips", steps=1, fps=2).embeddings.tolist() == [[12, 37, 62, 87]]
     assert "clips ignores" in caplog.text
 
 
@@ -394,7 +391,7 @@ def test_frames_are_released(feature: str, settings: Any, monkeypatch: pytest.Mo
 @pytest.mark.parametrize("suffix", [".mp4", ".ts", ".npy"])
 def test_video_shorter_than_half_an_interval_gets_one_embedding(suffix: str, tmp_path: Path) -> None:
     source = FRAMES[:50] if suffix == ".npy" else write_video(tmp_path / f"a{suffix}", FRAMES[:50], b_frames=2)
-    features = run("frames", source, fps=0.2)
+    features = embed("frames", source, fps=0.2)
     assert features.embeddings.argmax(1).tolist() == [49]
     assert (features.start_seconds.tolist(), features.end_seconds.tolist()) == ([0], [2])
 

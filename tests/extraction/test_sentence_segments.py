@@ -36,7 +36,7 @@ def transcribed(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     return windows
 
 
-def run(video: Path | Video, features: str, **settings: Any) -> dict[str, Outcome]:
+def outcomes_by_feature(video: Path | Video, features: str, **settings: Any) -> dict[str, Outcome]:
     return {outcome.feature: outcome for outcome in extract(video, features, device="cpu", **settings)}
 
 
@@ -45,20 +45,22 @@ def test_each_sentence_gets_one_embedding_and_its_text(
     format: str, talk: Path, transcribed: list[object], tmp_path: Path
 ) -> None:
     saving = {"output": tmp_path, "format": format}
-    run(talk, "speech,colour", per="sentence", **saving)
+    outcomes_by_feature(talk, "speech,colour", per="sentence", **saving)
     pairs = load_features(tmp_path, feature="colour")
     assert pairs.texts == list(pairs.to_pandas()["text"]) == SENTENCES
     assert (pairs.start_seconds.tolist(), pairs.end_seconds.tolist()) == ([1, 3], [2, 4])
     assert pairs.embeddings[:, 0] == pytest.approx([80, 160], abs=2)
-    again = run(talk, "speech,colour", segments="sentences", per="shot", **saving)  # the same, spelled out
+    again = outcomes_by_feature(
+        talk, "speech,colour", segments="sentences", per="shot", **saving
+    )  # the same, spelled out
     assert [outcome.status for outcome in again.values()] == ["skipped", "skipped"]
     assert len(transcribed) == len(SPOKEN)
 
 
 def test_saved_speech_is_reused(talk: Path, transcribed: list[object], tmp_path: Path) -> None:
-    run(talk, "speech", output=tmp_path)
+    outcomes_by_feature(talk, "speech", output=tmp_path)
     (planned,) = plan(talk, "colour", segments="sentences", fps=2, output=tmp_path)
-    outcomes = run(talk, "colour,loudness", segments="sentences", fps=2, output=tmp_path)
+    outcomes = outcomes_by_feature(talk, "colour,loudness", segments="sentences", fps=2, output=tmp_path)
     assert outcomes["speech"].status == "skipped" and len(transcribed) == len(SPOKEN)
     assert outcomes["colour"].features.texts == [SENTENCES[0]] * 2 + [SENTENCES[1]] * 2
     assert outcomes["colour"].features.start_seconds.tolist() == [1, 1.5, 3, 3.5]
@@ -75,18 +77,20 @@ def test_loaded_extractor_transcribes_a_time_range(talk: Path) -> None:
 def test_video_without_speech_has_no_sentences(settings: dict[str, str], tmp_path: Path) -> None:
     silent = write_audio(tmp_path / "silent.mkv", dictate([SILENCE] * 2), pictures=FRAMES[:25])
     for status in ("done", "skipped"):
-        outcome = run(silent, "colour", per="sentence", output=tmp_path / "out", **settings)["colour"]
+        outcome = outcomes_by_feature(silent, "colour", per="sentence", output=tmp_path / "out", **settings)["colour"]
         assert (outcome.status, outcome.features.texts, outcome.features.embeddings.shape) == (status, [], (0, 5))
 
 
 def test_video_without_audio_fails_with_the_cause(tmp_path: Path) -> None:
-    outcome = run(write_video(tmp_path / "mute.mp4", FRAMES[:5]), "colour", segments="sentences")["colour"]
+    outcome = outcomes_by_feature(write_video(tmp_path / "mute.mp4", FRAMES[:5]), "colour", segments="sentences")[
+        "colour"
+    ]
     assert outcome.status == "failed" and "audio" in outcome.reason and 'segments="sentences"' in outcome.reason
 
 
 def test_conflicting_requests_are_refused(talk: Path, tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match='use per="shot"'):
-        run(talk, "colour", per="sentence", segments="shots")
-    run(talk, "colour", output=tmp_path, format="lance")
+        outcomes_by_feature(talk, "colour", per="sentence", segments="shots")
+    outcomes_by_feature(talk, "colour", output=tmp_path, format="lance")
     with pytest.raises(SettingsError, match="no text column"):
-        run(talk, "colour", per="sentence", output=tmp_path, format="lance")
+        outcomes_by_feature(talk, "colour", per="sentence", output=tmp_path, format="lance")

@@ -22,6 +22,7 @@ import video_features as vf
 from support.media.archives import write_archive, write_parquet
 from support.media.media_files import write_video
 from support.mocks.servers import serving
+from support.running import extract_all
 from support.waiting import wait_until
 from video_features.cli.main import cli
 from video_features.media.archives import archive, base
@@ -60,9 +61,9 @@ def bytes_read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return counts
 
 
-def run(inputs: Any, **settings: Any) -> list[vf.Outcome]:
+def extract_quality(inputs: Any, **settings: Any) -> list[vf.Outcome]:
     archive._get_kept_archives.cache_clear()  # as in a new process
-    return list(vf.extract(inputs, "quality", **{"output": "out", **settings}))
+    return extract_all(inputs, "quality", **settings)
 
 
 def statuses(outcomes: Iterable[vf.Outcome]) -> list[str]:
@@ -86,13 +87,13 @@ def check_equal(features: Any, content: bytes) -> None:
 @pytest.mark.parametrize("name", FORMATS)
 def test_members_equal_their_files_and_survive_a_move(name: str, clips: Clips) -> None:
     write_archive(f"old/{name}", clips)
-    assert statuses(run("old")) == ["done"] * 5
+    assert statuses(extract_quality("old")) == ["done"] * 5
     assert saved_names() == list("abcde")
     assert progress() == (5, 0, 0)
     check_equal(vf.load_features("out", video=f"old/{name}/d.mp4"), clips["d.mp4"])
     shutil.copyfile(f"old/{name}", f"new-{name}")
     shutil.rmtree("old")
-    assert statuses(run(f"new-{name}")) == ["skipped"] * 5
+    assert statuses(extract_quality(f"new-{name}")) == ["skipped"] * 5
     assert progress() == (5, 0, 0)
     (clip,) = vf.cut([vf.SegmentRow(f"new-{name}/b.mp4", 0.04, 0.2)], output="cut")
     assert (clip.status, clip.frames) == ("done", 4)
@@ -103,12 +104,12 @@ def test_compressed_archive_is_read_once(name: str, clips: Clips, bytes_read: Co
     padding = np.random.default_rng(0).bytes(400_000)
     free_box = (len(padding) + 8).to_bytes(4, "big") + b"free" + padding
     size = write_archive(name, {name: content + free_box for name, content in clips.items()}).stat().st_size
-    assert statuses(run(name)) == ["done"] * 5
+    assert statuses(extract_quality(name)) == ["done"] * 5
     assert size <= bytes_read.pop(name) < 1.2 * size
-    assert statuses(run(name)) == ["skipped"] * 5
+    assert statuses(extract_quality(name)) == ["skipped"] * 5
     assert bytes_read.pop(name) < 0.1 * size
     backward = [f"{name}/{member}" for member in reversed(clips)]
-    assert [outcome.features.name for outcome in run(backward, output="other")] == list("edcba")
+    assert [outcome.features.name for outcome in extract_quality(backward, output="other")] == list("edcba")
     assert bytes_read.pop(name) < 1.2 * size
 
 
@@ -117,9 +118,9 @@ def test_shards_take_compressed_archives_whole(clips: Clips) -> None:
         write_archive(
             f"v/{number}.tar.gz", {number + name: clips[name] + number.encode() for name in ("a.mp4", "b.mp4")}
         )
-    run("v", shard="2/2")
+    extract_quality("v", shard="2/2")
     assert (saved_names(), progress()) == (["1a", "1b"], (2, 0, 1))
-    run("v", shard="1/2")
+    extract_quality("v", shard="1/2")
     assert progress() == (4, 0, 0)
 
 
@@ -128,45 +129,45 @@ def test_scan_takes_archives_only_without_plain_videos(clips: Clips) -> None:
     write_archive("v/s.tar", dict.fromkeys(["x/k.left.mp4", *others], clips["a.mp4"]))
     write_archive("v/t.tar", {"x/k.left.mp4": clips["b.mp4"]})
     write_archive("v/notes.tar.gz", {"a.txt": b"notes"})
-    assert statuses(run("v")) == ["done", "done"]
+    assert statuses(extract_quality("v")) == ["done", "done"]
     assert (saved_names(), progress()) == (["x/k", "x/k.left"], (2, 0, 0))
     Path("v/e.mp4").write_bytes(clips["e.mp4"])
-    assert statuses(run("v", recursive=True)) == ["done"]
-    assert statuses(run("v", pattern="*.tar")) == ["skipped", "skipped"]
+    assert statuses(extract_quality("v", recursive=True)) == ["done"]
+    assert statuses(extract_quality("v", pattern="*.tar")) == ["skipped", "skipped"]
 
 
 @pytest.mark.parametrize("name", FORMATS[:-1])
 def test_truncated_archive_keeps_its_first_members(name: str, clips: Clips) -> None:
     content = write_archive(name, clips).read_bytes()
     Path(name).write_bytes(content[: len(content) // 2])
-    outcomes = run(name)
+    outcomes = extract_quality(name)
     assert statuses(outcomes) == ["done", "done", "failed"]
     assert "truncated" in outcomes[-1].reason
     assert progress() == (2, 1, 0)
     Path(name).write_bytes(content)
-    assert statuses(run([], retry_failed=True)).count("done") == 3
+    assert statuses(extract_quality([], retry_failed=True)).count("done") == 3
     assert progress() == (5, 0, 0)
 
 
 def test_failed_member_is_retried_alone(clips: Clips) -> None:
     write_archive("s.tar.gz", {"a.mp4": clips["a.mp4"], "bad.mp4": b"no video"})
-    assert statuses(run("s.tar.gz")) == ["done", "failed"]
+    assert statuses(extract_quality("s.tar.gz")) == ["done", "failed"]
     for inputs in ([], "s.tar.gz"):
-        assert statuses(run(inputs, retry_failed=True)) == ["failed"]
+        assert statuses(extract_quality(inputs, retry_failed=True)) == ["failed"]
 
 
 def test_prune_needs_the_archive_to_be_gone(clips: Clips) -> None:
     for name in "ab":
         write_archive(f"v/{name}.tar", {f"{name}.mp4": clips[f"{name}.mp4"]})
-    run("v")
+    extract_quality("v")
     for content in (b"", b"damaged" * 100, write_archive("empty.tar", {}).read_bytes()):
         Path("v/a.tar").write_bytes(content)
-        run("v", prune=True)
+        extract_quality("v", prune=True)
         assert saved_names() == ["a", "b"]
     Path("v/a.tar").unlink()
     Path("v/b.tar").rename("v/renamed.tar")
     Path("v/c.mp4").write_bytes(clips["c.mp4"])  # now the scan ignores archives
-    run("v", prune=True)
+    extract_quality("v", prune=True)
     assert saved_names() == ["b", "c"]
 
 
@@ -176,7 +177,7 @@ def test_names_and_links_stay_inside(clips: Clips, tmp_path: Path) -> None:
         link = tarfile.TarInfo("link.mp4")
         link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path / "s.tar")
         opened.addfile(link)
-    assert statuses(run("s.tar")) == ["done", "done"]
+    assert statuses(extract_quality("s.tar")) == ["done", "done"]
     assert saved_names() == ["a", "a~2"]
 
 
@@ -184,7 +185,7 @@ def test_names_and_links_stay_inside(clips: Clips, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["s.tar.gz", "s.zip"])
 def test_limits(name: str, limit: str, clips: Clips, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(base, limit, 1)
-    assert "beyond the limit" in run(write_archive(name, clips))[-1].reason
+    assert "beyond the limit" in extract_quality(write_archive(name, clips))[-1].reason
 
 
 @pytest.mark.parametrize(("name", "folder"), [("walk.tar", ""), ("walk.tar.gz", ""), ("s.zip", "walk/")])
@@ -195,12 +196,12 @@ def test_frames_are_read_in_the_order_of_their_names(name: str, folder: str) -> 
         members[f"{folder}img_{number}.png"] = Path("frame.png").read_bytes()
     expected = vf.load("quality").extract(noise(0), source_fps=1).embeddings
     write_archive(name, members)
-    assert statuses(run(name, source_fps=1) + run(name, source_fps=1)) == ["done", "skipped"]
+    assert statuses(extract_quality(name, source_fps=1) + extract_quality(name, source_fps=1)) == ["done", "skipped"]
     assert progress() == (1, 0, 0)
     np.testing.assert_array_equal(vf.load_features("out", video="walk").embeddings, expected)
     write_archive(f"v/{name}", members | {key.replace("img", "flow"): b"x" for key in members})
-    assert "several series" in run("v", source_fps=1, output=None)[0].reason
-    (outcome,) = run("v", source_fps=1, pattern="img_%d.png", output=None)
+    assert "several series" in extract_quality("v", source_fps=1, output=None)[0].reason
+    (outcome,) = extract_quality("v", source_fps=1, pattern="img_%d.png", output=None)
     np.testing.assert_array_equal(outcome.features.embeddings, expected)
 
 
@@ -208,8 +209,8 @@ def test_parquet_rows_have_bytes_or_a_path(clips: Clips) -> None:
     Path("v").mkdir()
     Path("v/b.mp4").write_bytes(clips["b.mp4"])
     write_parquet(Path("v/t.parquet"), [{"bytes": clips["a.mp4"], "path": None}, {"bytes": None, "path": "b.mp4"}])
-    assert statuses(run(vf.read_list("v/t.parquet"))) == ["done", "done"]
-    assert statuses(run("v/t.parquet")) == ["skipped", "skipped"]
+    assert statuses(extract_quality(vf.read_list("v/t.parquet"))) == ["done", "done"]
+    assert statuses(extract_quality("v/t.parquet")) == ["skipped", "skipped"]
     assert progress() == (2, 0, 0)
     with pytest.raises(vf.SettingsError, match="is an input"):
         vf.table("out", output="v/t.parquet")
@@ -219,8 +220,8 @@ def test_parquet_rows_have_bytes_or_a_path(clips: Clips) -> None:
 def test_archive_by_signed_url(name: str, clips: Clips) -> None:
     content = write_archive(name, {"a b.mp4": clips["a.mp4"]}).read_bytes()
     with serving(lambda request: request.send_part(content)) as (address, _):
-        assert statuses(run(f"{address}/{name}?secret=1")) == ["done"]
-        assert statuses(run(f"{address}/{name}/a%20b.mp4?secret=2")) == ["skipped"]
+        assert statuses(extract_quality(f"{address}/{name}?secret=1")) == ["done"]
+        assert statuses(extract_quality(f"{address}/{name}/a%20b.mp4?secret=2")) == ["skipped"]
         assert progress() == (1, 0, 0)
     check_equal(vf.load_features("out", video="a b"), clips["a.mp4"])
     assert not any(b"secret" in path.read_bytes() for path in Path("out").rglob("*.json*"))
@@ -230,7 +231,7 @@ def test_archive_by_signed_url(name: str, clips: Clips) -> None:
 def test_members_of_joined_archives_are_not_lost_silently(name: str, clips: Clips) -> None:
     parts = [write_archive(name, {member: clips[member]}).read_bytes() for member in ("a.mp4", "b.mp4")]
     Path(name).write_bytes(b"".join(parts))
-    outcomes = run(name)
+    outcomes = extract_quality(name)
     assert statuses(outcomes) == ["done", "failed"]
     assert "joined archives" in outcomes[-1].reason
 
@@ -238,13 +239,13 @@ def test_members_of_joined_archives_are_not_lost_silently(name: str, clips: Clip
 def test_preallocated_download_is_not_complete(clips: Clips) -> None:
     with write_archive("s.tar", {"a.mp4": clips["a.mp4"]}).open("r+b") as file:
         file.truncate(20 << 20)
-    assert statuses(run("s.tar")) == ["done", "failed"]
+    assert statuses(extract_quality("s.tar")) == ["done", "failed"]
 
 
 def test_remote_folder_may_be_named_like_an_archive(clips: Clips) -> None:
     pages = {"/v.zip": b'[{"name": "a.mp4"}]', "/v.zip/a.mp4": clips["a.mp4"]}
     with serving(lambda request: request.send_part(pages[request.path])) as (address, _):
-        assert statuses(run(f"{address}/v.zip/a.mp4")) == ["done"]
+        assert statuses(extract_quality(f"{address}/v.zip/a.mp4")) == ["done"]
 
 
 def test_remote_members_are_skipped_with_few_requests(clips: Clips) -> None:
@@ -256,16 +257,16 @@ def test_remote_members_are_skipped_with_few_requests(clips: Clips) -> None:
         request.send_part(content)
 
     with serving(respond) as (address, _):
-        run(f"{address}/s.tar")
+        extract_quality(f"{address}/s.tar")
         methods.clear()
-        assert statuses(run(f"{address}/s.tar")) == ["skipped"] * 20
+        assert statuses(extract_quality(f"{address}/s.tar")) == ["skipped"] * 20
     assert len(methods) < 3 * 20  # with those for the archive, and the first ones that are looked up twice
 
 
 def test_member_beside_its_archive_is_extracted_once(clips: Clips) -> None:
     write_archive("s.tar.gz", {"a.mp4": clips["a.mp4"]})
     Path("b.mp4").write_bytes(clips["b.mp4"])
-    assert statuses(run(["s.tar.gz/a.mp4", "b.mp4", "s.tar.gz"])) == ["done", "done"]
+    assert statuses(extract_quality(["s.tar.gz/a.mp4", "b.mp4", "s.tar.gz"])) == ["done", "done"]
     assert len(list(Path("out").rglob("*_quality.npy"))) == 2
 
 
@@ -277,19 +278,19 @@ def test_command_reports_members_as_they_finish(clips: Clips) -> None:
 
 def test_retry_takes_no_other_segment_of_a_plain_file() -> None:
     Path("a.mp4").write_bytes(b"no video")
-    run("a.mp4")
-    assert run(vf.Video("a.mp4", 0, 1), retry_failed=True) == []
+    extract_quality("a.mp4")
+    assert extract_quality(vf.Video("a.mp4", 0, 1), retry_failed=True) == []
 
 
 def test_pattern_without_a_match_is_named(clips: Clips, caplog: pytest.LogCaptureFixture) -> None:
-    assert statuses(run(write_archive("s.tar", clips), pattern="*.avi")) == ["failed"]
+    assert statuses(extract_quality(write_archive("s.tar", clips), pattern="*.avi")) == ["failed"]
     assert "s.tar: no member matches" in caplog.text
 
 
 def test_cells_with_one_file_name_need_names(clips: Clips) -> None:
     cells = {name: {"bytes": clips[f"{name}.mp4"], "path": "video.mp4"} for name in "ab"}
-    assert "dictionary of unique names" in run(list(cells.values()))[1].reason
-    assert statuses(run(cells, output="named")) == ["done", "done"]
+    assert "dictionary of unique names" in extract_quality(list(cells.values()))[1].reason
+    assert statuses(extract_quality(cells, output="named")) == ["done", "done"]
 
 
 def test_videos_in_memory(clips: Clips) -> None:
@@ -299,9 +300,9 @@ def test_videos_in_memory(clips: Clips) -> None:
         for source in (content, file, {"bytes": content, "path": "a.mp4"}, {"bytes": None, "path": "a.mp4"}):
             check_equal(vf.load("quality").extract(source), content)
             for inputs in (source, [source], {"id": source}):
-                (outcome,) = run(inputs, output=None)
+                (outcome,) = extract_quality(inputs, output=None)
                 check_equal(outcome.features, content)
-    assert statuses(run({"id": content}) + run({"id": content})) == ["done", "skipped"]
+    assert statuses(extract_quality({"id": content}) + extract_quality({"id": content})) == ["done", "skipped"]
 
 
 @pytest.mark.slow
@@ -309,7 +310,7 @@ def test_videos_in_memory(clips: Clips) -> None:
 def test_torchcodec_decoder_keeps_its_timestamps(order: str) -> None:
     decoders = pytest.importorskip("torchcodec.decoders")
     path = write_video(Path("a.mp4"), noise(0), pts=lambda k: k * k * 5)
-    found = run(decoders.VideoDecoder(path, dimension_order=order))[0].features
+    found = extract_quality(decoders.VideoDecoder(path, dimension_order=order))[0].features
     expected = vf.load("quality").extract(path)
     np.testing.assert_allclose(found.start_seconds, expected.start_seconds)
     np.testing.assert_allclose(found.embeddings, expected.embeddings, rtol=0.05, atol=0.01)
@@ -318,11 +319,11 @@ def test_torchcodec_decoder_keeps_its_timestamps(order: str) -> None:
 def test_npy_of_frames() -> None:
     np.save("episode.npy", noise(0))
     np.save("features.npy", np.zeros((3, 4)))
-    (outcome,) = run("*.npy", source_fps=2)
+    (outcome,) = extract_quality("*.npy", source_fps=2)
     np.testing.assert_array_equal(
         outcome.features.embeddings, vf.load("quality").extract(noise(0), source_fps=2).embeddings
     )
-    assert "expected frames" in run("features.npy", source_fps=2)[0].reason
+    assert "expected frames" in extract_quality("features.npy", source_fps=2)[0].reason
 
 
 @pytest.mark.slow

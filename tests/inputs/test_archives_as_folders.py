@@ -25,6 +25,7 @@ import video_features as vf
 from support.media.archives import write_archive
 from support.media.media_files import write_video
 from support.mocks.servers import serving
+from support.running import extract_colour
 from video_features.media import identify
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -53,10 +54,6 @@ def write_files(folder: str, files: dict[str, bytes]) -> None:
     for name, content in files.items():
         Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
         Path(folder, name).write_bytes(content)
-
-
-def run(inputs: Any, output: str = "out", **settings: Any) -> list[vf.Outcome]:
-    return list(vf.extract(inputs, "colour", output=output, device="cpu", runtime="torch", **settings))
 
 
 def levels(output: str = "out") -> dict[str, int]:
@@ -145,9 +142,11 @@ def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFix
     def observe(root: str) -> dict[str, Any]:
         caplog.clear()
         output = f"out-{root}-features"
-        outcomes = run(root, output, recursive=True)
+        outcomes = extract_colour(root, output, recursive=True)
         frame_folders = (
-            run(root, f"{output}-frames", pattern="**/walk/", source_fps=1) if any(Path("tree").rglob("walk")) else []
+            extract_colour(root, f"{output}-frames", pattern="**/walk/", source_fps=1)
+            if any(Path("tree").rglob("walk"))
+            else []
         )
         return {
             "videos": sorted(Path(outcome.location).relative_to(root) for outcome in outcomes),
@@ -169,7 +168,7 @@ def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFix
 @pytest.mark.parametrize("name", ["s.tar", "s.tar.gz"])
 def test_webdataset_keys(name: str, caplog: pytest.LogCaptureFixture) -> None:
     stems = ["a.left", "a", "b.video", "c_6.0_9.0", "d.left", "d.right"]
-    run(write_archive(name, {f"{stem}.avi": video(level) for level, stem in enumerate(stems, 1)}))
+    extract_colour(write_archive(name, {f"{stem}.avi": video(level) for level, stem in enumerate(stems, 1)}))
     assert levels() == {"a.left": 1, "a": 2, "b": 3, "c_6.0_9.0": 4, "d": 5, "d.right": 6}
     assert [load_level(key) for key in ("a", "b", "b.video", "c_6", "d.left")] == [2, 3, 3, 4, 5]
     assert not caplog.text
@@ -177,8 +176,8 @@ def test_webdataset_keys(name: str, caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_key_in_legacy_outputs_means_the_video_without_a_view() -> None:
-    run(write_archive("s.tar", {"a.left.avi": video(1)}))
-    run(write_archive("s.tar", {"a.left.avi": video(1), "a.avi": video(2)}))
+    extract_colour(write_archive("s.tar", {"a.left.avi": video(1)}))
+    extract_colour(write_archive("s.tar", {"a.left.avi": video(1), "a.avi": video(2)}))
     assert levels() == {"a": 1, "s/a": 2}
     assert (load_level("a"), load_level("a.left")) == (2, 1)
 
@@ -187,7 +186,7 @@ def test_key_in_legacy_outputs_means_the_video_without_a_view() -> None:
 def test_splits_are_not_confused(layout: str) -> None:
     write_archive(layout.format("train"), {"dive/a.avi": video(1)})
     write_archive(layout.format("val"), {"dive/a.avi": video(2), "dive/b.avi": video(3)})
-    run("data", recursive=True)
+    extract_colour("data", recursive=True)
     assert [load_level(name) for name in ("train/dive/a.avi", "val/dive/a", "train/dive/b.avi")] == [1, 2, None]
     assert f"data/{find_listed('train/dive/a.avi', 'data')}" == f"{layout.format('train')}/dive/a.avi"
     assert [find_listed(name, "data") for name in ("a", "train/dive/b.avi", "test/dive/b.avi")] == [None] * 3
@@ -196,9 +195,9 @@ def test_splits_are_not_confused(layout: str) -> None:
 @pytest.mark.parametrize("name", ["s.zip", "s.tar.gz"])
 def test_folder_in_an_archive(name: str) -> None:
     write_archive(name, {"train/x/a.avi": video(1), "val/x/a.avi": video(2)})
-    run(f"{name}/val")
+    extract_colour(f"{name}/val")
     assert levels() == {"val/x/a": 2}
-    run(f"{name}/t*/x/*.avi", "matched")
+    extract_colour(f"{name}/t*/x/*.avi", "matched")
     assert levels("matched") == {"train/x/a": 1}
     assert find_listed("a", f"{name}/val") == "x/a.avi"
 
@@ -208,45 +207,45 @@ def test_appended_version_replaces_a_member(caplog: pytest.LogCaptureFixture) ->
         Path("a.avi").write_bytes(video(level))
         with tarfile.open("s.tar", "a") as archive:
             archive.add("a.avi")
-    run(["s.tar", "s.tar/a~1.avi"])
+    extract_colour(["s.tar", "s.tar/a~1.avi"])
     assert levels() == {"a": 3, "a~1": 1}
     assert "2 earlier versions" in caplog.text
     Path("s.tgz").write_bytes(gzip.compress(Path("s.tar").read_bytes()))
-    run("s.tgz", "streamed")
+    extract_colour("s.tgz", "streamed")
     assert "s.tgz/a.avi: its first version was read" in caplog.text
-    run("s.tgz/a.avi", "streamed", overwrite=True)
+    extract_colour("s.tgz/a.avi", "streamed", overwrite=True)
     assert levels("streamed") == {"a": 3}
 
 
 def test_utf8_name_without_its_flag_keeps_legacy_outputs() -> None:
     path = write_archive("s.zip", {"XXXXXX.avi": video(1)})
     path.write_bytes(path.read_bytes().replace(b"XXXXXX", "vidéo".encode()))
-    run(path)
+    extract_colour(path)
     assert levels() == {"vidéo": 1}
-    run("s.zip/vid├⌐o.avi", "legacy")
-    assert [outcome.status for outcome in run(path, "legacy")] == ["skipped"]
+    extract_colour("s.zip/vid├⌐o.avi", "legacy")
+    assert [outcome.status for outcome in extract_colour(path, "legacy")] == ["skipped"]
     assert levels("legacy") == {"vid├⌐o": 1}
 
 
 def test_stored_member_is_checked_against_its_crc() -> None:
     path = write_archive("stored.zip", {"a.avi": video(77), "b.avi": video(2)})
     path.write_bytes(path.read_bytes().replace(bytes([77] * 30), bytes(30), 1))
-    assert "CRC" in run(path)[0].reason
+    assert "CRC" in extract_colour(path)[0].reason
     with serving(lambda request: request.send_part(path.read_bytes())) as (address, _):
-        assert "CRC" in run(f"{address}/stored.zip", "remote")[0].reason
+        assert "CRC" in extract_colour(f"{address}/stored.zip", "remote")[0].reason
     assert levels() == levels("remote") == {"b": 2}
 
 
 def test_demo_does_not_hide_archives(caplog: pytest.LogCaptureFixture) -> None:
     write_files("data", {"assets/demo.avi": video(1), "more.7z": b"7z\xbc\xaf\x27\x1c"})
     write_archive("data/videos.zip", {"a.avi": video(2), "inner.tar": b"x"})
-    run("data", recursive=True)
+    extract_colour("data", recursive=True)
     (warning,) = caplog.messages
     assert "1 archive (videos.zip), 1 unsupported archive (more.7z)" in warning
     assert 'pattern="*.zip"' in warning and "7z x" in warning
-    run("data", recursive=True, pattern="*.avi")
+    extract_colour("data", recursive=True, pattern="*.avi")
     assert "1 archive (videos.zip);" in caplog.messages[1]
-    run("data", recursive=True, pattern="*.zip")
+    extract_colour("data", recursive=True, pattern="*.zip")
     assert levels() == {"assets/demo": 1, "a": 2}
     assert "1 nested archive (inner.tar)" in caplog.text
     assert find_listed("a", "data") == "videos.zip/a.avi"
@@ -255,13 +254,13 @@ def test_demo_does_not_hide_archives(caplog: pytest.LogCaptureFixture) -> None:
 @pytest.mark.parametrize(("name", "is_known"), [("s.tar.gz", True), ("s.7z", False), ("nested.zip", False)])
 def test_prune_keeps_what_may_have_been_packed(name: str, is_known: bool) -> None:
     write_files("data", {"kept.avi": video(1), "packed.avi": video(2), "deleted.avi": video(3)})
-    run("data")
+    extract_colour("data")
     Path("data/packed.avi").unlink()
     Path("data/deleted.avi").unlink()
     write_archive("nested.zip", {"s.tar.gz": write_archive("s.tar.gz", {"packed.avi": video(2)}).read_bytes()})
     Path("s.7z").write_bytes(b"7z\xbc\xaf\x27\x1c")
     shutil.move(name, "data")
-    run("data", prune=True)
+    extract_colour("data", prune=True)
     assert sorted(levels().values()) == ([1, 2] if is_known else [1, 2, 3])
 
 
@@ -277,25 +276,25 @@ def test_numbered_parts_are_one_archive(name: str, parts: list[str], caplog: pyt
     content = write_archive(name, {"a.avi": video(1), "b.avi": video(2)}).read_bytes()
     size = len(content) // 3 + 1
     write_files("data", {part: content[k * size : (k + 1) * size] for k, part in enumerate(parts)})
-    run("data")
+    extract_colour("data")
     assert levels() == {"a": 1, "b": 2} and not caplog.text
-    assert [outcome.status for outcome in run([Path("data", part) for part in parts])] == ["skipped"] * 2
+    assert [outcome.status for outcome in extract_colour([Path("data", part) for part in parts])] == ["skipped"] * 2
     assert [(status.done, status.videos) for status in vf.status("out")] == [(2, 2)]
     Path("data", parts[1]).unlink()
-    assert "truncated" in run("data", "partial")[-1].reason
+    assert "truncated" in extract_colour("data", "partial")[-1].reason
 
 
 def test_zstandard() -> None:
     content = write_archive("s.tar", {"a.avi": video(1), "b.avi": video(2)}).read_bytes()
     Path("s.tar.zst").write_bytes(pa.compress(content, "zstd", asbytes=True))
-    run("s.tar.zst")
+    extract_colour("s.tar.zst")
     assert levels() == {"a": 1, "b": 2}
 
 
 def test_brace_range() -> None:
     for number in (8, 9, 10):
         write_archive(f"{number:02}.tar", {f"v{number}.avi": video(number)})
-    assert "11.tar: no such file" in run("{09..11}.tar")[-1].reason
+    assert "11.tar: no such file" in extract_colour("{09..11}.tar")[-1].reason
     assert levels() == {"v9": 9, "v10": 10}
 
 
@@ -304,16 +303,16 @@ def test_unsupported_zip_is_not_called_damaged(record: bytes, offset: int, cause
     content = bytearray(write_archive("s.zip", {"a.avi": video(1)}).read_bytes())
     content[content.rindex(record) + offset] = 9  # the method, or the number of the volume
     Path("s.zip").write_bytes(content)
-    (outcome,) = run("s.zip")
+    (outcome,) = extract_colour("s.zip")
     assert cause in outcome.reason and "7z x" in outcome.reason and "damaged" not in outcome.reason
 
 
 def test_frames_in_several_archives_are_reported(caplog: pytest.LogCaptureFixture) -> None:
     for name, numbers in {"a.zip": "12", "b.zip": "12", "c.tar.gz": "34"}.items():
         write_archive(name, {f"walk/{number}.png": image(1) for number in numbers})
-    run(["a.zip", "b.zip"], source_fps=1)
+    extract_colour(["a.zip", "b.zip"], source_fps=1)
     assert not caplog.text
-    run(["a.zip", "c.tar.gz"], source_fps=1)
+    extract_colour(["a.zip", "c.tar.gz"], source_fps=1)
     assert "different frames of walk" in caplog.text
 
 
@@ -325,11 +324,11 @@ def test_remote_archive_is_transferred_once(name: str) -> None:
     content = write_archive(name, {f"clips/{level}.avi": video(level) + junk for level in range(8)}).read_bytes()
     sizes: list[int] = []
     with serving(partial(send_and_measure, content, sizes)) as (address, _):
-        run(f"{address}/{name}?download=true")
+        extract_colour(f"{address}/{name}?download=true")
         assert sum(sizes) < 1.3 * len(content)
         if name != "s.tar.gz":
             sizes.clear()
-            run(f"{address}/other/{name}/clips/3.avi", "one")
+            extract_colour(f"{address}/other/{name}/clips/3.avi", "one")
             assert levels("one") == {"clips/3": 3} and sum(sizes) < 1.5 * len(padding)
     assert levels() == {f"clips/{level}": level for level in range(8)}
     assert [(status.done, status.videos) for status in vf.status("out")] == [(8, 8)]
@@ -350,7 +349,7 @@ def test_listing_pass_is_not_transferred_again(name: str, has_frames: bool, monk
     content = write_archive(name, members).read_bytes()
     sizes: list[int] = []
     with serving(partial(send_and_measure, content, sizes)) as (address, _):
-        run(f"{address}/{name}", source_fps=1 if has_frames else None)
+        extract_colour(f"{address}/{name}", source_fps=1 if has_frames else None)
     assert levels() == {str(level): level for level in range(16)}
     assert sum(sizes) < 1.3 * len(content)
 
@@ -358,39 +357,39 @@ def test_listing_pass_is_not_transferred_again(name: str, has_frames: bool, monk
 def test_missing_part_is_named() -> None:
     content = write_archive("s.tar", {"a.avi": video(1)}).read_bytes()
     write_files("data", {"s.tar.00": content[:1000], "s.tar.02": content[2000:]})
-    assert "is the part after s.tar.00 missing?" in run("data")[0].reason
+    assert "is the part after s.tar.00 missing?" in extract_colour("data")[0].reason
 
 
 @pytest.mark.parametrize("name", ["a.7z", "a.7z.001"])
 def test_folder_of_unsupported_archives_fails_with_the_command_to_unpack(name: str) -> None:
     write_files("data", {name: b"7z\xbc\xaf\x27\x1c" + bytes(26)})
-    (outcome,) = run("data")
+    (outcome,) = extract_colour("data")
     assert outcome.status == "failed" and "unpack with `7z x " in outcome.reason
 
 
 def test_status_of_remote_frames() -> None:
     content = write_archive("s.zip", {"clips/walk/1.png": image(1)}).read_bytes()
     with serving(lambda request: request.send_part(content)) as (address, _):
-        run(f"{address}/s.zip?download=true", source_fps=1)
+        extract_colour(f"{address}/s.zip?download=true", source_fps=1)
     assert [(status.done, status.videos) for status in vf.status("out")] == [(1, 1)]
 
 
 def test_suggested_pattern_reads_the_frames_beside_a_demo(caplog: pytest.LogCaptureFixture) -> None:
-    run(write_archive("s.zip", {"demo.avi": video(1), "walk/1.png": image(2), "walk/2.png": image(2)}))
+    extract_colour(write_archive("s.zip", {"demo.avi": video(1), "walk/1.png": image(2), "walk/2.png": image(2)}))
     assert '1 image folder (walk); pattern="**/"' in caplog.text
-    run("s.zip", pattern="**/", source_fps=1)
+    extract_colour("s.zip", pattern="**/", source_fps=1)
     assert levels() == {"demo": 1, "walk": 2}
 
 
 def test_binary_columns_in_parquet(caplog: pytest.LogCaptureFixture) -> None:
     columns = {"key": ["a", "b.1"], "hash": [b"x", b"y"], "avi": [video(1), video(2)], "wrist": [video(3), video(4)]}
     pq.write_table(pa.table(columns), "s.parquet")
-    run("s.parquet")
+    extract_colour("s.parquet")
     assert levels() == {"a": 1, "b.1": 2} and "give s.parquet/wrist as an input" in caplog.text
-    run(vf.read_list("s.parquet"), "listed")
+    extract_colour(vf.read_list("s.parquet"), "listed")
     assert sorted(levels("listed").values()) == [1, 2]
-    run("s.parquet/wrist", "folder")
-    run("s.parquet", "pattern", pattern="wrist/*")
+    extract_colour("s.parquet/wrist", "folder")
+    extract_colour("s.parquet", "pattern", pattern="wrist/*")
     assert levels("folder") == levels("pattern") == {"wrist/a": 3, "wrist/b.1": 4}
 
 
@@ -404,22 +403,26 @@ def test_episodes_of_images_in_parquet() -> None:
         }
     )
     pq.write_table(table, "s.parquet")
-    assert {one.features.name: one.features.embeddings[:, 0].tolist() for one in run("s.parquet", source_fps=1)} == {
+    assert {
+        one.features.name: one.features.embeddings[:, 0].tolist() for one in extract_colour("s.parquet", source_fps=1)
+    } == {
         "episode_000007_images.top": [3, 1],
         "episode_000008_images.top": [2, 4],
         "episode_000007_wrist": [7, 5],
         "episode_000008_wrist": [6, 8],
     }
     pq.write_table(table.drop_columns("episode_index"), "joined.parquet")
-    assert "not one video" in run("joined.parquet", source_fps=1)[0].reason
+    assert "not one video" in extract_colour("joined.parquet", source_fps=1)[0].reason
 
 
 def test_name_in_two_archives_is_not_picked_silently(caplog: pytest.LogCaptureFixture) -> None:
-    run([write_archive(f"{split}.zip", {"clips/a.avi": video(k)}) for k, split in enumerate(["test", "train"])])
+    extract_colour(
+        [write_archive(f"{split}.zip", {"clips/a.avi": video(k)}) for k, split in enumerate(["test", "train"])]
+    )
     assert load_level("train/clips/a") == 1 and not caplog.text
     assert load_level("clips/a") == 0 and "'clips/a' fits several videos" in caplog.text
 
 
 def test_archive_of_frames_leaves_nothing_out(caplog: pytest.LogCaptureFixture) -> None:
-    run(write_archive("walk.tar", {"1.png": image(2), "2.png": image(2)}), source_fps=1)
+    extract_colour(write_archive("walk.tar", {"1.png": image(2), "2.png": image(2)}), source_fps=1)
     assert levels() == {"walk": 2} and not caplog.text

@@ -39,7 +39,7 @@ def listed(text: str, tmp_path: Path, name: str = "list.txt") -> list[Video]:
     return read_list(str(tmp_path / name))
 
 
-def run(tmp_path: Path, **settings: object) -> RunSettings:
+def make_run_settings(tmp_path: Path, **settings: object) -> RunSettings:
     return RunSettings(output_path=tmp_path / "out", **settings)  # type: ignore[arg-type]
 
 
@@ -87,12 +87,12 @@ def test_list_with_undecodable_file_names(tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_bytes(b"\n".join(map(os.fsencode, names)))
     tasks = read_list(str(tmp_path / "list.txt"))
     assert tasks == [Video(str(name)) for name in names]
-    there, missing = iter_tasks(tasks, run(tmp_path))
+    there, missing = iter_tasks(tasks, make_run_settings(tmp_path))
     assert there.error is None
     assert re.search(
         r"no such file: the name is not UTF-8, perhaps Windows-1252; .* save the list as", str(missing.error)
     )
-    (url,) = iter_tasks([Video("https://host/\udce9.mp4")], run(tmp_path))
+    (url,) = iter_tasks([Video("https://host/\udce9.mp4")], make_run_settings(tmp_path))
     assert "the name is not UTF-8, perhaps Windows-1252" in str(url.error)
 
 
@@ -266,7 +266,7 @@ def test_previous_outputs_are_not_inputs(tmp_path: Path, caplog: pytest.LogCaptu
 
 
 def test_flat_layout_rejects_duplicate_names(videos: list[Path], tmp_path: Path) -> None:
-    tasks = list(iter_tasks(collect_videos(videos), run(tmp_path)))
+    tasks = list(iter_tasks(collect_videos(videos), make_run_settings(tmp_path)))
     assert names(tasks) == ["a", "", "b"]
     assert isinstance(tasks[1].error, OutputError) and str(videos[0]) in str(tasks[1].error)
     again = list(iter_tasks(collect_videos(videos), RunSettings()))
@@ -275,9 +275,11 @@ def test_flat_layout_rejects_duplicate_names(videos: list[Path], tmp_path: Path)
 
 def test_mirror_keeps_the_folders_below_input_root(videos: list[Path], tmp_path: Path) -> None:
     root = tmp_path / "in"
-    mirrored = run(tmp_path, layout="mirror", input_root=root)
+    mirrored = make_run_settings(tmp_path, layout="mirror", input_root=root)
     assert names(list(iter_tasks(collect_videos(videos), mirrored))) == ["one/a", "two/a", "two/b"]
-    (elsewhere,) = iter_tasks(collect_videos(videos[0]), run(tmp_path, layout="mirror", input_root=root / "two"))
+    (elsewhere,) = iter_tasks(
+        collect_videos(videos[0]), make_run_settings(tmp_path, layout="mirror", input_root=root / "two")
+    )
     assert re.search(r'a\.mp4: not below input_root=.*two", as layout="mirror" requires', str(elsewhere.error))
 
 
@@ -322,20 +324,22 @@ def test_same_video_listed_twice_is_done_once(
         "missing.mp4",
         "missing.mp4",
     ]
-    tasks = list(iter_tasks(collect_videos(both), run(tmp_path)))
+    tasks = list(iter_tasks(collect_videos(both), make_run_settings(tmp_path)))
     assert [task.location for task in tasks] == [str(videos[0]), f"{videos[0]} [0-2 s]", "missing.mp4"]
     assert names(tasks) == ["a", "a_0_2", ""]
 
 
 def test_two_segments_with_the_same_id_are_rejected(videos: list[Path], tmp_path: Path) -> None:
     segments = [Video(videos[0], 0, 2, "x"), Video(videos[0], 2, 4, "x")]
-    assert names(list(iter_tasks(segments, run(tmp_path)))) == ["x", ""]
+    assert names(list(iter_tasks(segments, make_run_settings(tmp_path)))) == ["x", ""]
 
 
 def test_shards_are_a_partition(videos: list[Path], tmp_path: Path) -> None:
     given = collect_videos([videos[0], videos[0], *videos, *(tmp_path / f"missing{k}.mp4" for k in range(8))])
-    full = [task.location for task in iter_tasks(given, run(tmp_path))]
-    segments = [[task.location for task in iter_tasks(given, run(tmp_path, shard=f"{k}/3"))] for k in (1, 2, 3)]
+    full = [task.location for task in iter_tasks(given, make_run_settings(tmp_path))]
+    segments = [
+        [task.location for task in iter_tasks(given, make_run_settings(tmp_path, shard=f"{k}/3"))] for k in (1, 2, 3)
+    ]
     assert len(full) == 11 and sorted(location for segment in segments for location in segment) == sorted(full)
     assert all(len(segment) >= 3 for segment in segments)
 
@@ -345,7 +349,7 @@ def test_streaming_list_does_not_stat_videos_of_other_shards(
 ) -> None:
     looked_at: list[Any] = []
     monkeypatch.setattr(lists, "identify", lambda source, **more: looked_at.append(source) or identify(source, **more))
-    tasks = iter_tasks(collect_videos(videos), run(tmp_path, shard="2/3", engine="ray"))
+    tasks = iter_tasks(collect_videos(videos), make_run_settings(tmp_path, shard="2/3", engine="ray"))
     assert [task.video.source for task in tasks] == looked_at == [videos[1]]
 
 

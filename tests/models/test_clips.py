@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -19,12 +18,12 @@ from torchvision.transforms._presets import VideoClassification
 
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import SettingsError, WeightsError, extract, load
 from video_features.media import iter_frames, open_source
 from video_features.models import i3d, r21d, s3d, torchvision_video
 from video_features.models._kinetics import get_kinetics_400_labels
 
-Standin = Callable[[str, str], Path]
 R18 = "r2plus1d_18_16_kinetics"
 
 
@@ -62,7 +61,7 @@ def test_each_embedding_depends_only_on_its_clip(
 
 
 @pytest.mark.slow
-def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
+def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     video = write_video(tmp_path / "short.mp4", gray_frames(10))
     (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output=tmp_path / "out")
     assert outcome.status == "failed" and outcome.files == ()
@@ -223,7 +222,9 @@ def test_invalid_settings_are_rejected(feature: str, settings: dict[str, Any], m
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("fps", "count"), [("null", 1), ("25", 0)])
-def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: Standin, fps: str, count: int) -> None:
+def test_s3d_samples_25_fps_unless_null(
+    tmp_path: Path, synthetic_checkpoint: CheckpointFactory, fps: str, count: int
+) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(15), fps=Fraction(50))
     (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, fps=fps)
     if count:
@@ -236,7 +237,7 @@ def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: St
 
 @pytest.mark.slow
 @pytest.mark.parametrize("key", ["weights.rgb", "weights", "weights as a mapping"])
-def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Standin, key: str) -> None:
+def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: CheckpointFactory, key: str) -> None:
     def settings(path: Path) -> dict[str, Any]:
         return {"weights": {"rgb": path}} if key == "weights as a mapping" else {key: path}
 
@@ -274,7 +275,9 @@ def test_mismatched_key_is_reported_by_its_published_name(
 
 
 @pytest.mark.slow
-def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synthetic_checkpoint: Standin) -> None:
+def test_predictions_are_kinetics_classes_with_their_time_span(
+    bikes: Path, synthetic_checkpoint: CheckpointFactory
+) -> None:
     weights = synthetic_checkpoint("r21d", R18)
     features = load("r21d", weights=weights, fps=1.25, stack_size=4, step_size=4, show_pred=True).extract(bikes)
     assert features.predictions is not None and len(features.predictions["r21d"]) == len(features) == 3

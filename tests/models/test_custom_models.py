@@ -12,16 +12,15 @@ import numpy as np
 import PIL.Image
 import pytest
 import torch
-from click.testing import CliRunner
 from torch import nn
 from torchvision import transforms
 from torchvision.models.video import R3D_18_Weights
 from torchvision.transforms import v2
 
 from support.media.media_files import write_audio
+from support.running import run_cli
 from video_features import SettingsError, extract, load, load_features, plan, status
 from video_features.cli import reference
-from video_features.cli.main import cli
 
 FRAMES = np.random.default_rng(0).integers(0, 256, (8, 16, 16, 3), np.uint8)
 PIXELS = torch.tensor(FRAMES).permute(0, 3, 1, 2)
@@ -61,10 +60,6 @@ def project(tmp_path, monkeypatch):
         sys.modules.pop(name, None)
 
 
-def run(*arguments):
-    return CliRunner().invoke(cli, list(map(str, arguments)))
-
-
 def embed(model, **settings):
     return load(model, **CPU | settings).extract(FRAMES, source_fps=4).embeddings
 
@@ -98,7 +93,7 @@ def make_module():
 
 
 def test_file_is_extracted_and_resumed_until_it_is_edited():
-    result = run("extract", "color.py", "frames", *OPTIONS, "--color.every", "1s")
+    result = run_cli("extract", "color.py", "frames", *OPTIONS, "--color.every", "1s")
     assert result.exit_code == 0, result.output
     assert_close(load_features("out", video="frames").embeddings, MEANS.reshape(2, 4, 3).mean(1))
     Path("color.py").rename("moved.py")
@@ -175,7 +170,7 @@ def test_reading_a_folder_runs_no_file(forged):
         ["extract", "--config", config, "frames"],
         ["extract", "quality", "--config", config, "frames", "--dry-run"],
     ):
-        output = run(*command).output
+        output = run_cli(*command).output
         assert not Path("was_run").exists(), command
         assert "unexpected" not in output, command
 
@@ -186,9 +181,9 @@ def test_config_or_recipe_cannot_choose_a_file(feature):
     Path("direct.yaml").write_text(json.dumps({"feature": feature}))
     Path("reference.yaml").write_text(json.dumps({"feature_type": feature}))
     Path("indirect.yaml").write_text("recipe: direct.yaml")
-    assert "is not run" in run("extract", "--recipe", "direct.yaml", "frames").output
+    assert "is not run" in run_cli("extract", "--recipe", "direct.yaml", "frames").output
     for config in ("direct.yaml", "reference.yaml", "indirect.yaml"):
-        assert "is not run" in run("extract", "--config", config, "frames").output
+        assert "is not run" in run_cli("extract", "--config", config, "frames").output
         with pytest.raises(SystemExit):
             reference.main([f"config={config}", "video_paths=frames"])
     with pytest.raises(SettingsError):
@@ -199,8 +194,8 @@ def test_config_or_recipe_cannot_choose_a_file(feature):
 def test_saved_config_repeats_a_run_when_the_file_is_given():
     save("color.py", frame_step=3)
     (config,) = Path("out").rglob("*.yaml")
-    assert "pass its file" in run("extract", "--config", config, "frames").output
-    assert run("extract", "color.py", "--config", config, "frames", "-o", "again").exit_code == 0
+    assert "pass its file" in run_cli("extract", "--config", config, "frames").output
+    assert run_cli("extract", "color.py", "--config", config, "frames", "-o", "again").exit_code == 0
     assert_close(load_features("again", video="frames").embeddings, MEANS[::3])
 
 

@@ -25,6 +25,7 @@ from torchvision.utils import flow_to_image
 from conftest import Means
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, MediaError, OutputError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
@@ -39,7 +40,6 @@ from video_features.results import LazyArrays, Outcome
 from video_features.settings.parsing import get_model_name
 from video_features.weights import load_state_dict_strict
 
-Standin = Callable[[str, str], Path]
 Frames = npt.NDArray[np.uint8]
 
 
@@ -52,7 +52,7 @@ def moving_pattern(count: int, height: int = 128, width: int = 128) -> Frames:
 
 
 @pytest.fixture
-def quick_raft(synthetic_checkpoint: Standin) -> Callable[..., Extractor]:
+def quick_raft(synthetic_checkpoint: CheckpointFactory) -> Callable[..., Extractor]:
     weights = synthetic_checkpoint("raft", "raft")
     return lambda **settings: load("raft", weights=weights, device="cpu", **{"num_flow_updates": 1, **settings})
 
@@ -94,7 +94,7 @@ def test_mismatched_original_raft_checkpoint_is_rejected(tmp_path: Path, change:
     assert f"{tmp_path / 'raft.pth'}: not the weights of this model; {message}" in str(error.value)
 
 
-def test_large_checkpoint_is_rejected_by_small_raft(synthetic_checkpoint: Standin) -> None:
+def test_large_checkpoint_is_rejected_by_small_raft(synthetic_checkpoint: CheckpointFactory) -> None:
     message = r'raft\.pth: not the weights of this model, but of sintel; missing: .*; give finetuned_on="sintel"'
     with pytest.raises(WeightsError, match=message):
         load("raft", finetuned_on="raft_small", weights=synthetic_checkpoint("raft", "raft"))
@@ -150,7 +150,7 @@ def test_fetch_selects_default_raft_model_and_all_i3d_models() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("part", ["rgb", "flow", "raft", "pwc"])
 def test_missing_i3d_weights_error_names_the_setting(
-    synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, part: str
+    synthetic_checkpoint: CheckpointFactory, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, part: str
 ) -> None:
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     monkeypatch.setattr(
@@ -222,7 +222,7 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("feature", "batch_size"), [("raft", 3), ("pwc", 20)])
-def test_each_frame_is_encoded_once(synthetic_checkpoint: Standin, feature: str, batch_size: int) -> None:
+def test_each_frame_is_encoded_once(synthetic_checkpoint: CheckpointFactory, feature: str, batch_size: int) -> None:
     frames = moving_pattern(5)
     weights = synthetic_checkpoint(feature, feature)
     extractor, alone = (load(feature, batch_size=size, weights=weights, device="cpu") for size in (batch_size, 1))
@@ -245,7 +245,7 @@ def light_i3d(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("light_i3d", "light_pwc")
-def test_flow_is_computed_once_for_overlapping_i3d_clips(synthetic_checkpoint: Standin) -> None:
+def test_flow_is_computed_once_for_overlapping_i3d_clips(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, step_size=2, weights=weights, device="cpu")
     counts = count_calls(extractor)
@@ -259,7 +259,7 @@ def test_flow_is_computed_once_for_overlapping_i3d_clips(synthetic_checkpoint: S
 @pytest.mark.usefixtures("light_i3d", "light_pwc")
 @pytest.mark.parametrize(("frames", "step", "tail", "flows"), [(24, 5, "drop", 20), (14, 10, "pad", 13)])
 def test_flow_outside_any_clip_is_not_computed(
-    synthetic_checkpoint: Standin, frames: int, step: int, tail: str, flows: int
+    synthetic_checkpoint: CheckpointFactory, frames: int, step: int, tail: str, flows: int
 ) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     settings: dict[str, Any] = {"streams": "flow", "flow_type": "pwc", "stack_size": 10, "weights": weights}
@@ -271,7 +271,9 @@ def test_flow_outside_any_clip_is_not_computed(
 
 @pytest.mark.usefixtures("light_i3d", "light_pwc")
 @pytest.mark.parametrize(("frames", "count"), [(14, 2), (3, 1)])
-def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin, frames: int, count: int) -> None:
+def test_i3d_tail_cycle_loops_the_remaining_frames(
+    synthetic_checkpoint: CheckpointFactory, frames: int, count: int
+) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     stack: dict[str, Any] = {"stack_size": 10, "step_size": 10, "tail": "cycle"}
     extractor = load("i3d", streams="flow", flow_type="pwc", weights=weights, device="cpu", **stack)
@@ -285,7 +287,7 @@ def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin
 
 
 @pytest.mark.usefixtures("light_i3d", "light_pwc")
-def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: Standin) -> None:
+def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     settings: dict[str, Any] = {"streams": "flow", "flow_type": "pwc", "stack_size": 10, "weights": weights}
     extractor = load("i3d", step_size=14, device="cpu", **settings)
@@ -312,7 +314,9 @@ def test_raft_keeps_no_state_between_pairs(quick_raft: Callable[..., Extractor])
         assert np.abs(expected - actual).max() <= 1e-4 * np.abs(expected).max()
 
 
-def test_unused_weights_log_a_warning(synthetic_checkpoint: Standin, caplog: pytest.LogCaptureFixture) -> None:
+def test_unused_weights_log_a_warning(
+    synthetic_checkpoint: CheckpointFactory, caplog: pytest.LogCaptureFixture
+) -> None:
     weights = {"rgb": synthetic_checkpoint("i3d", "i3d_rgb"), "pwc": Path("nowhere.pt")}
     with caplog.at_level(logging.WARNING, "video_features"):
         load("i3d", streams="rgb", weights=weights, device="cpu")
@@ -321,7 +325,7 @@ def test_unused_weights_log_a_warning(synthetic_checkpoint: Standin, caplog: pyt
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("light_pwc")
-def test_i3d_with_pwc(synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_i3d_with_pwc(synthetic_checkpoint: CheckpointFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
@@ -362,7 +366,7 @@ def test_tvl1_has_no_weights() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("light_pwc")
-def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: Standin) -> None:
+def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["pwc"] = synthetic_checkpoint("pwc", "pwc")
     extractor = load("i3d", flow_type="pwc", stack_size=10, weights=weights, device="cpu", show_pred=True)
@@ -401,7 +405,7 @@ def test_raft_pads_by_replication_and_crops_the_padding(
     [("raft", True, (2, 140, 233)), ("pwc", False, (2, 84, 140))],
 )
 def test_side_size_resizes_by_pil(
-    synthetic_checkpoint: Standin, feature: str, smaller: bool, shape: tuple[int, ...]
+    synthetic_checkpoint: CheckpointFactory, feature: str, smaller: bool, shape: tuple[int, ...]
 ) -> None:
     frames = moving_pattern(2, 60, 100)
     quick = {"num_flow_updates": 1} if feature == "raft" else {}
@@ -450,7 +454,7 @@ def test_frames_too_small_for_raft(
 
 
 @pytest.mark.slow
-def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
+def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     before = write_video(tmp_path / "before.ts", moving_pattern(5, 64, 96))
     after = write_video(
         tmp_path / "after.ts", moving_pattern(5, 80, 96), pts=lambda k: k + 5
@@ -479,7 +483,7 @@ def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint:
     ],
 )
 def test_plan_reports_one_flow_field_fewer_than_frames(
-    tmp_path: Path, synthetic_checkpoint: Standin, feature: str, settings: dict[str, Any], frames: int
+    tmp_path: Path, synthetic_checkpoint: CheckpointFactory, feature: str, settings: dict[str, Any], frames: int
 ) -> None:
     video = write_video(tmp_path / "a.mkv", moving_pattern(6, 130, 140), codec="ffv1", pix_fmt="bgr0")
     (planned,) = plan(video, feature, **settings)
@@ -501,7 +505,7 @@ def test_one_frame_has_no_flow(quick_raft: Callable[..., Extractor]) -> None:
             quick_raft(**{name: value}).extract(moving_pattern(5), source_fps=25)
 
 
-def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: Standin) -> None:
+def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
     with pytest.raises(
@@ -534,7 +538,9 @@ def video(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def run(tmp_path: Path, synthetic_checkpoint: Standin, video: Path, light_pwc: None) -> Callable[..., Outcome]:
+def run(
+    tmp_path: Path, synthetic_checkpoint: CheckpointFactory, video: Path, light_pwc: None
+) -> Callable[..., Outcome]:
     """Extract the flow of `LightFlow` from `video`."""
 
     def run(**settings: Any) -> Outcome:
@@ -664,7 +670,7 @@ def test_reading_deleted_or_replaced_flow_raises(
 @pytest.mark.slow
 @pytest.mark.usefixtures("light_pwc")
 def test_failed_flow_frees_disk_space_for_other_features(
-    tmp_path: Path, synthetic_checkpoint: Standin, video: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, synthetic_checkpoint: CheckpointFactory, video: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     left: list[set[str]] = []
     append = NpyFileBuffer.append
@@ -742,7 +748,7 @@ def test_missing_preview_is_generated_and_stale_one_removed(run: Callable[..., O
     assert run(side_size=70).status == "done" and files(tmp_path / "out") == SAVED
 
 
-def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpoint: Standin) -> None:
+def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpoint: CheckpointFactory) -> None:
     for settings in ({"output": None}, {"format": "print"}):
         with pytest.raises(SettingsError, match="preview writes a video next to the features, so it needs an output "):
             run(preview=True, **settings)
@@ -760,7 +766,7 @@ def test_show_pred_names_the_preview(run: Callable[..., Outcome], caplog: pytest
 
 
 @pytest.mark.slow
-def test_native_and_reference_cli_agree(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
+def test_native_and_reference_cli_agree(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(4, 128, 160))
     weights = synthetic_checkpoint("raft", "raft")
     words = ["extract", "raft", video, "--weights", weights, "--num-flow-updates", 1, "--side-size", 170]

@@ -52,7 +52,7 @@ print(json.dumps(results))
 """
 
 
-def run(code: str, *arguments: str, home: Path) -> Any:
+def run_python(code: str, *arguments: str, home: Path) -> Any:
     environment = {**os.environ, "TORCH_HOME": str(home)}
     command = [sys.executable, "-c", code, *arguments]
     return json.loads(subprocess.check_output(command, env=environment, text=True))
@@ -61,12 +61,12 @@ def run(code: str, *arguments: str, home: Path) -> Any:
 def test_importing_families_imports_no_model_library(tmp_path: Path) -> None:
     names = [f"video_features.models.{module.name}" for module in pkgutil.iter_modules(models.__path__)]
     code = f"import json, sys, {', '.join(names)}\nprint(json.dumps([sorted(sys.modules)]))"
-    (modules,) = run(code, home=tmp_path)
+    (modules,) = run_python(code, home=tmp_path)
     assert set(names) <= set(modules) and not LIBRARIES & set(modules)
 
 
 def test_second_build_imports_no_model_library(tmp_path: Path) -> None:
-    first, again = (run(BUILD, json.dumps(BUILT), home=tmp_path) for _ in range(2))
+    first, again = (run_python(BUILD, json.dumps(BUILT), home=tmp_path) for _ in range(2))
     assert first.keys() == again.keys() == BUILT.keys()
     for name, (streams, libraries) in again.items():
         assert streams == first[name][0] and len(streams) >= 2 and not libraries, name

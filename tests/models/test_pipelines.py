@@ -18,6 +18,7 @@ import pytest
 
 from golden.make_i3d_flow import flow_of, levels_of
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
 
@@ -31,7 +32,6 @@ GOLDEN = np.load(synthetic_weights.GOLDEN / "pipelines.npz")
 RAFT, I3D = "bikes24|raft:side_size=128:batch_size=4", "bikes24|i3d:stack_size=10:step_size=10"
 Rows = npt.NDArray[np.float32]
 Frames = npt.NDArray[np.uint8]
-Standin = Callable[[str, str], Path]
 
 
 def golden(case: str, key: str) -> Rows:
@@ -75,7 +75,7 @@ def retrieval_accuracy(actual: Rows, expected: Rows) -> float:
 
 @pytest.mark.slow
 @with_both_preprocessors
-def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
+def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"))
     features = extractor.extract(bikes, end_seconds=END_SECONDS)
     actual, expected = align_with_golden(features, "bikes|resnet:model_name=resnet18:batch_size=16", END_SECONDS)
@@ -104,7 +104,7 @@ def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
 
 
 @pytest.mark.slow
-def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
+def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), fps=5)
     features = extractor.extract(bikes, end_seconds=2)
     actual, expected = align_with_golden(features, "bikes|clip:model_name=ViT-B/32:batch_size=8:extraction_fps=5", 2)
@@ -113,7 +113,7 @@ def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: Standin) -> Non
 
 
 @pytest.mark.slow
-def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Standin) -> None:
+def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), fps=3)
     features = extractor.extract(bigbuckbunny)
     actual, expected = align_with_golden(
@@ -125,7 +125,7 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Stan
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("runtime", "count"), [("torch", 2), ("preparing", 1)], indirect=["runtime"])
-def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin, count: int) -> None:
+def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory, count: int) -> None:
     extractor = load("r21d", weights=synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics"), batch_size=1)
     features = extractor.extract(bikes, end_seconds=0.65 * count)
     actual = features.values["r21d"]
@@ -139,7 +139,7 @@ def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin, count: 
 @pytest.mark.slow
 @pytest.mark.parametrize(("feature", "fps", "stack", "seconds"), [("r21d", 10, 16, 3.3), ("s3d", 25, 64, 2.6)])
 def test_clips_at_another_rate(
-    bikes: Path, synthetic_checkpoint: Standin, feature: str, fps: int, stack: int, seconds: float
+    bikes: Path, synthetic_checkpoint: CheckpointFactory, feature: str, fps: int, stack: int, seconds: float
 ) -> None:
     checkpoint = "r2plus1d_18_16_kinetics" if feature == "r21d" else "s3d"
     weights = synthetic_checkpoint(feature, checkpoint)
@@ -161,7 +161,7 @@ def bikes24(bikes: Path) -> Frames:
 
 
 @pytest.fixture
-def load_raft(synthetic_checkpoint: Standin) -> Callable[..., Extractor]:
+def load_raft(synthetic_checkpoint: CheckpointFactory) -> Callable[..., Extractor]:
     weights = synthetic_checkpoint("raft", "raft")
     return lambda **settings: load("raft", side_size=128, weights=weights, device="cpu", **settings)
 
@@ -218,14 +218,14 @@ class RecordedFlow:
         return flow
 
 
-def test_i3d_rgb(bikes24: Frames, synthetic_checkpoint: Standin) -> None:
+def test_i3d_rgb(bikes24: Frames, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("i3d", streams="rgb", stack_size=10, weights=synthetic_checkpoint("i3d", "i3d_rgb"), device="cpu")
     features = extractor.extract(bikes24[:11], source_fps=25)
     assert relative_errors(features.values["rgb"], golden(I3D, "rgb")[:1]).max() <= 1e-4
 
 
 @pytest.mark.slow
-def test_i3d_with_both_streams(bikes24: Frames, synthetic_checkpoint: Standin) -> None:
+def test_i3d_with_both_streams(bikes24: Frames, synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["raft"] = synthetic_checkpoint("raft", "raft")
     extractor = load("i3d", stack_size=10, step_size=10, weights=weights, device="cpu")

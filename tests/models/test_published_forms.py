@@ -5,7 +5,6 @@ See tests/support/models/published_forms.py.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -19,6 +18,7 @@ from safetensors.torch import save_file
 from support.media.media_files import tones, write_audio
 from support.mocks.model_hub import Hub, serving_hub
 from support.models import published_forms, synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import load, load_features
 from video_features.cli.main import cli
 from video_features.models.clip import modeling_clip
@@ -26,7 +26,6 @@ from video_features.models.raft.modeling_raft import Raft
 from video_features.weights import read_checkpoint
 
 pytestmark = pytest.mark.slow
-Standin = Callable[[str, str], Path]
 
 GOLDEN = np.load(synthetic_weights.GOLDEN / "networks.npz")
 FRAMES = np.random.default_rng(0).integers(0, 256, (16, 128, 128, 3), np.uint8)
@@ -53,7 +52,7 @@ def plain_file(family: str, checkpoint: str, folder: Path, dtype: torch.dtype = 
 
 @pytest.mark.parametrize("feature", published_forms.ORIGINAL_FAMILIES)
 def test_original_family_runs_from_the_command_line(
-    feature: str, synthetic_checkpoint: Standin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    feature: str, synthetic_checkpoint: CheckpointFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """test_model_parity.py and test_vggish.py compare the values from these files with the reference's."""
     if feature == "i3d":  # its ten flow fields would take half a minute
@@ -73,7 +72,7 @@ def test_original_family_runs_from_the_command_line(
 
 
 def test_default_clip_checkpoint_from_the_hub(
-    synthetic_checkpoint: Standin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    synthetic_checkpoint: CheckpointFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Published CLIP weights go through open_clip's loader, unlike those of `--weights`."""
     checkpoint = synthetic_checkpoint("clip", "clip_ViT-B_32")
@@ -127,5 +126,7 @@ def test_form_does_not_change_the_values(
         ("slowfast", "slowfast_r50", 662),  # facebookresearch/SlowFast#693
     ],
 )
-def test_key_count_matches_real_file(family: str, checkpoint: str, keys: int, synthetic_checkpoint: Standin) -> None:
+def test_key_count_matches_real_file(
+    family: str, checkpoint: str, keys: int, synthetic_checkpoint: CheckpointFactory
+) -> None:
     assert len(read_checkpoint(synthetic_checkpoint(family, checkpoint))) == keys

@@ -22,6 +22,7 @@ import torch
 from golden.make_resnet3d import HERO_FRAMES, I3D_FRAMES
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, SettingsError, WeightsError, load
 from video_features.extraction import WithHead
 from video_features.media import iter_frames, open_source
@@ -30,7 +31,6 @@ from video_features.models.i3d_resnet50 import modeling_i3d_resnet50
 from video_features.models.slowfast.modeling_slowfast import SlowFast, to_pytorchvideo_name
 from video_features.weights.meta_init import init_on_meta
 
-Standin = Callable[[str, str], Path]
 Caffe2 = Callable[[str], Path]
 
 slow = pytest.mark.slow
@@ -46,14 +46,14 @@ def error(actual: npt.NDArray[np.float32], expected: npt.NDArray[np.float32]) ->
 
 
 @pytest.fixture(scope="module")
-def caffe2(synthetic_checkpoint: Standin) -> Caffe2:
+def caffe2(synthetic_checkpoint: CheckpointFactory) -> Caffe2:
     """A Caffe2 checkpoint with synthetic weights: `caffe2("i3d_baseline")`."""
     return partial(synthetic_checkpoint, "caffe2")
 
 
 @slow
 @pytest.mark.parametrize("name", ["slowfast_r50", "slowfast_4x16_r50"])
-def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Standin) -> None:
+def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: CheckpointFactory) -> None:
     weights, frames = synthetic_checkpoint("slowfast", name), slowfast.ARCHITECTURES[name].get("frames", 32)
     (stream,) = load("slowfast", model=name, weights=weights, device="cpu", show_pred=True).streams
     features, logits = stream.run(synthetic_weights.network_input(name, (1, 3, frames, 224, 224), -2, 2))
@@ -63,7 +63,7 @@ def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Standin)
 
 
 @slow
-def test_slow_matches_pytorchvideo(synthetic_checkpoint: Standin) -> None:
+def test_slow_matches_pytorchvideo(synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("slowfast", model="slow_r50", weights=synthetic_checkpoint("slowfast", "slow_r50"), show_pred=True)
     frames = synthetic_weights.network_input("slow", (64, 256, 256, 3), 0, 256).astype(np.uint8)
     assert error(extractor.extract(frames, source_fps=30).embeddings, GOLDEN["slow_r50/features"]) < 1e-4

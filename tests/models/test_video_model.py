@@ -17,6 +17,7 @@ from support.media.archives import write_archive
 from support.media.media_files import tones, write_audio, write_video
 from support.media.numbered_frames import cut_before, numbered, read_index
 from support.platforms import require
+from support.running import extract_all
 from video_features.cli.main import cli
 from video_features.models.base import VideoModel
 from video_features.outputs.formats import list_short_format_names
@@ -60,10 +61,6 @@ def make_model(compute, read=len):
     return type("Mine", (VideoModel,), {"name": "mine", "__module__": __name__, **methods})
 
 
-def run(inputs, model, **settings):
-    return list(vf.extract(inputs, model, **{"output": "out", "device": "cpu", **settings}))
-
-
 def statuses(outcomes):
     return [outcome.status for outcome in outcomes]
 
@@ -99,8 +96,8 @@ def test_result_is_one_time_step_unless_it_has_times():
 @pytest.mark.parametrize("format", sorted(set(list_short_format_names()) - {"print"}))
 def test_every_format_keeps_integers_and_resumes(format, dtype):
     skip_without_library(format)
-    assert statuses(run("v/a.mp4", Numbers, format=format, dtype=dtype)) == ["done"]
-    assert statuses(run("v", Numbers, format=format, dtype=dtype, verify=True)) == ["skipped", "done"]
+    assert statuses(extract_all("v/a.mp4", Numbers, format=format, dtype=dtype)) == ["done"]
+    assert statuses(extract_all("v", Numbers, format=format, dtype=dtype, verify=True)) == ["skipped", "done"]
     features = vf.load_features("out", video="a")
     assert features["codes"].tolist() == [60_001, 60_005, 60_009]
     assert features[1:].select("codes").embeddings.tolist() == [60_005, 60_009]
@@ -114,7 +111,7 @@ def test_every_format_keeps_integers_and_resumes(format, dtype):
 def test_shapes_may_differ_except_in_a_table(format):
     skip_without_library(format)
     for _ in range(2):
-        _, second = run("v", make_model(np.ones), format=format)
+        _, second = extract_all("v", make_model(np.ones), format=format)
         if format in ("parquet", "lance"):
             assert "this video has mine (20,) and a has mine (10,)" in second.reason
         else:
@@ -126,7 +123,7 @@ def test_shapes_may_differ_except_in_a_table(format):
 def test_only_a_cell_that_was_read_is_a_change(format):
     def run_list(text, **settings):
         Path("list.csv").write_text(text)
-        return statuses(run(vf.read_list("list.csv"), "count.py", format=format, **settings))
+        return statuses(extract_all(vf.read_list("list.csv"), "count.py", format=format, **settings))
 
     assert run_list("path,id\nv/a.mp4,x\n") == ["done"]
     rows = "path,id,factor,note\nv/a.mp4,x,2,old\nv/a.mp4,y,3,old\n"
@@ -147,15 +144,15 @@ def test_only_a_cell_that_was_read_is_a_change(format):
 
 def test_rows_with_other_cells_need_their_own_ids():
     with pytest.raises(vf.SettingsError, match="add a column `id`"):
-        run([vf.Video("v/a.mp4", columns={"factor": factor}) for factor in (1, 2)], "count.py")
+        extract_all([vf.Video("v/a.mp4", columns={"factor": factor}) for factor in (1, 2)], "count.py")
 
 
 def test_edit_of_the_file_is_a_change():
-    run("v/a.mp4", "count.py")
+    extract_all("v/a.mp4", "count.py")
     Path("count.py").write_text(FILE.replace("60", "70"))
     assert next(iter(vf.plan("v/a.mp4", "count.py", output="out"))).actions == {"count": "fail"}
-    assert statuses(run("v/a.mp4", "count.py")) == ["failed"]
-    assert run("v/a.mp4", "count.py", overwrite=True)[0].features["count"].tolist() == [[10, 7]]
+    assert statuses(extract_all("v/a.mp4", "count.py")) == ["failed"]
+    assert extract_all("v/a.mp4", "count.py", overwrite=True)[0].features["count"].tolist() == [[10, 7]]
 
 
 def test_checkpoint_and_own_settings_identify_the_outputs():
@@ -176,17 +173,20 @@ def test_checkpoint_and_own_settings_identify_the_outputs():
             return model * count + self.settings.steps
 
     Path("scale.txt").write_text("3")
-    assert run("v/a.mp4", Scaled, steps=1)[0].features["scaled"].tolist() == [31]
-    assert statuses(run("v/a.mp4", Scaled, steps=1) + run("v/a.mp4", Scaled, steps=2)) == ["skipped", "failed"]
+    assert extract_all("v/a.mp4", Scaled, steps=1)[0].features["scaled"].tolist() == [31]
+    assert statuses(extract_all("v/a.mp4", Scaled, steps=1) + extract_all("v/a.mp4", Scaled, steps=2)) == [
+        "skipped",
+        "failed",
+    ]
     Path("scale.txt").write_text("40")
-    assert "other weights" in run("v/a.mp4", Scaled, steps=1)[0].reason
+    assert "other weights" in extract_all("v/a.mp4", Scaled, steps=1)[0].reason
 
 
 def test_exception_fails_one_video_and_shows_its_line():
-    failed, done = run([vf.Video("v/a.mp4", columns={"factor": 0}), "v/b.mp4"], "count.py")
+    failed, done = extract_all([vf.Video("v/a.mp4", columns={"factor": 0}), "v/b.mp4"], "count.py")
     assert "v/a.mp4: count.py, line 14 (`return [count, 60 // count]`): ZeroDivisionError" in failed.reason
     assert done.status == "done"
-    (retried,) = run([], "count.py", retry_failed=True)  # must not fall back on the default factor
+    (retried,) = extract_all([], "count.py", retry_failed=True)  # must not fall back on the default factor
     assert "give the list" in retried.reason
 
 
@@ -214,7 +214,7 @@ def test_result_that_cannot_be_stored(result, message):
 
 def test_keys_cannot_overwrite_the_file_of_another_video():
     model = make_model(lambda count: {"score": count, "max_score": -count})
-    assert statuses(run({"a": "v/a.mp4", "a_max": "v/b.mp4"}, model)) == ["done", "failed"]
+    assert statuses(extract_all({"a": "v/a.mp4", "a_max": "v/b.mp4"}, model)) == ["done", "failed"]
     assert vf.load_features("out", video="a")["max_score"].tolist() == [-10]
 
 
@@ -236,14 +236,14 @@ def test_each_segment_is_read_separately(monkeypatch):
     cut_before(monkeypatch, [15])
     Path("parts.csv").write_text("path,start_seconds,end_seconds\nv/b.mp4,0,0.6\nv/b.mp4,0.6,0.8\n")
     for segments in ("parts.csv", "shots"):
-        *_, outcome = run("v/b.mp4", "count.py", segments=segments, output=None)
+        *_, outcome = extract_all("v/b.mp4", "count.py", segments=segments, output=None)
         for features in (outcome.features, vf.load("count.py", segments=segments).extract("v/b.mp4")):
             assert (features["count"][:, 0].tolist(), features.start_seconds.tolist()) == ([15, 5], [0, 0.6])
 
 
 @pytest.mark.parametrize("name", ["v.tar", "v.tar.gz", "v.zip", "v.parquet"])
 def test_archive(name):
-    run(write_archive(name, {path.name: path.read_bytes() for path in sorted(Path("v").iterdir())}), "count.py")
+    extract_all(write_archive(name, {path.name: path.read_bytes() for path in sorted(Path("v").iterdir())}), "count.py")
     assert sorted(read_counts().values()) == [10, 20]
 
 
@@ -254,13 +254,13 @@ def test_box_crops_the_frames():
 
 
 def test_audio_file():
-    (outcome,) = run(write_audio(Path("a.wav"), tones(2)), make_model(len, lambda video: video.get_audio(8000)))
+    (outcome,) = extract_all(write_audio(Path("a.wav"), tones(2)), make_model(len, lambda video: video.get_audio(8000)))
     assert (*outcome.features["mine"], *outcome.features.end_seconds) == (16_000, 2)
 
 
 def test_generator_streams_the_video_into_compute():
     model = make_model(sum, lambda video: (read_index(frame) for frame in video))
-    assert [outcome.features.embeddings.item() for outcome in run("v", model)] == [45, 190]
+    assert [outcome.features.embeddings.item() for outcome in extract_all("v", model)] == [45, 190]
 
 
 def test_reading_is_one_video_ahead():
@@ -280,7 +280,7 @@ def test_reading_is_one_video_ahead():
             return has_read.wait_for(lambda: inputs[-1]() is not frames or len(inputs) == 8, timeout=30)
 
     videos = [np.full((1, 4, 4, 3), number, np.uint8) for number in range(8)]
-    outcomes = run(videos, make_model(compute, read), source_fps=1, output=None)
+    outcomes = extract_all(videos, make_model(compute, read), source_fps=1, output=None)
     assert [outcome.features["mine"].item() for outcome in outcomes] == [1] * 8
     assert max(alive) <= 3  # the compute thread may be about to drop the oldest
 
@@ -301,14 +301,14 @@ def test_attribute_from_read_belongs_to_the_same_video():
             self.has_read_b.wait(0.3)  # lets the next `read` overtake, if it can
             return self.count
 
-    assert [outcome.features["stateful"].item() for outcome in run("v", Stateful)] == [10, 20]
+    assert [outcome.features["stateful"].item() for outcome in extract_all("v", Stateful)] == [10, 20]
 
 
 def test_interrupted_write_is_repeated_and_foreign_arrays_are_kept():
-    run("v/a.mp4", "count.py")
+    extract_all("v/a.mp4", "count.py")
     Path("out/count/a_count.json").unlink()
     np.save("out/count/b_count.npy", np.ones((1, 2), np.float32))
-    assert statuses(run("v", "count.py")) == ["done", "failed"]
+    assert statuses(extract_all("v", "count.py")) == ["done", "failed"]
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +14,7 @@ from torch.nn.functional import interpolate
 
 from golden.make_videomae_v2 import EVERY, SIZES, frames
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import SettingsError, load
 from video_features.models import videomae_v2
 from video_features.models.videomae_v2 import modeling_videomae_v2 as modeling
@@ -23,7 +23,6 @@ from video_features.weights.meta_init import init_on_meta
 
 GOLDEN = np.load(synthetic_weights.GOLDEN / "videomae_v2.npz")
 SMALL = "vit_small_patch16_224"
-Standin = Callable[[str, str], Path]
 
 
 @pytest.fixture
@@ -53,7 +52,7 @@ def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> No
 
 
 @pytest.mark.slow
-def test_model_matches_original_code(synthetic_checkpoint: Standin, labels: list[str]) -> None:
+def test_model_matches_original_code(synthetic_checkpoint: CheckpointFactory, labels: list[str]) -> None:
     case = f"{SMALL}_4"  # frames, to save time
     clip = synthetic_weights.network_input(case, (1, 3, 4, 224, 224), 0, 1)
     extractor = load(
@@ -78,7 +77,7 @@ def test_preprocessing_matches_original_code(size: tuple[int, int]) -> None:
 
 
 @pytest.mark.slow
-def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Standin, labels: list[str]) -> None:
+def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: CheckpointFactory, labels: list[str]) -> None:
     images = np.random.default_rng(0).integers(0, 256, (23, 40, 60, 3), np.uint8)
     extractor = load(
         "videomae_v2",

@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 from support.media.media_files import gray_frames, write_video
-from video_features import extract, status
+from support.running import extract_colour
+from video_features import status
 from video_features.results import Outcome
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -23,8 +24,8 @@ def save_reference_arrays(folder: Path, **arrays: Any) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.iterdir()}
 
 
-def run(video: Path, output: Path, **settings: Any) -> Outcome:
-    (outcome,) = extract(video, "colour", output=output, device="cpu", **settings)
+def extract_one(video: Path, output: Path, **settings: Any) -> Outcome:
+    (outcome,) = extract_colour(video, output, **settings)
     return outcome
 
 
@@ -39,7 +40,7 @@ def test_matching_arrays_count_as_done(video: Path, tmp_path: Path) -> None:
         tmp_path / "out" / "colour", v_colour=embeddings, v_fps=25.0, v_timestamps_ms=np.arange(25) * 40.0
     )
     for _ in range(2):
-        outcome = run(video, tmp_path / "out")
+        outcome = extract_one(video, tmp_path / "out")
         assert outcome.status == "skipped" and "overwrite=True" in outcome.reason
         assert outcome.features is not None and np.array_equal(outcome.features.values["colour"], embeddings)
         assert {path: path.read_bytes() for path in files} == files
@@ -59,31 +60,31 @@ def test_another_rate_is_replaced_only_with_overwrite(
     arrays: dict[str, Any], difference: str, video: Path, tmp_path: Path
 ) -> None:
     files = save_reference_arrays(tmp_path / "out" / "colour", **arrays)
-    refused = run(video, tmp_path / "out", fps=1)
+    refused = extract_one(video, tmp_path / "out", fps=1)
     assert refused.status == "failed" and refused.error == "OutputError"
     assert difference in refused.reason and "overwrite=True" in refused.reason and "v_colour.npy" in refused.reason
     assert {path: path.read_bytes() for path in (tmp_path / "out" / "colour").iterdir()} == files
-    assert run(video, tmp_path / "out", fps=1, overwrite=True).status == "done"
+    assert extract_one(video, tmp_path / "out", fps=1, overwrite=True).status == "done"
     assert len(np.load(tmp_path / "out" / "colour" / "v_colour.npy")) == 1
 
 
 def test_unverifiable_settings_conflict(video: Path, tmp_path: Path) -> None:
     save_reference_arrays(tmp_path / "out" / "colour", v_colour=np.zeros((25, 5)), v_fps=25.0)
-    refused = run(video, tmp_path / "out", dtype="float16")
+    refused = extract_one(video, tmp_path / "out", dtype="float16")
     assert refused.status == "failed"
     assert 'it is unknown whether they were extracted with dtype="float16"' in refused.reason
 
 
 def test_leftovers_of_an_interruption_are_recomputed(video: Path, tmp_path: Path) -> None:
-    assert run(video, tmp_path / "out").status == "done"
+    assert extract_one(video, tmp_path / "out").status == "done"
     (tmp_path / "out" / "colour" / "v_colour.json").unlink()
-    assert run(video, tmp_path / "out", fps=1).status == "failed"  # they may be a copy without sidecars
-    assert run(video, tmp_path / "out").status == "done"
+    assert extract_one(video, tmp_path / "out", fps=1).status == "failed"  # they may be a copy without sidecars
+    assert extract_one(video, tmp_path / "out").status == "done"
     # The reference tool's start times of a video `v_end` have the same name as our end times of `v`.
     for path in (tmp_path / "out" / "colour").iterdir():
         path.unlink()
     times = np.arange(25) * 40.0
     both = {"v_colour": np.zeros((25, 5)), "v_end_colour": np.ones((25, 5)), "v_end_timestamps_ms": times}
     files = save_reference_arrays(tmp_path / "out" / "colour", **both)
-    assert run(video, tmp_path / "out").status == "skipped"
+    assert extract_one(video, tmp_path / "out").status == "skipped"
     assert {path: path.read_bytes() for path in files} == files

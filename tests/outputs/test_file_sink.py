@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 
 from support.media.media_files import gray_frames, write_video
+from support.running import extract_all
 from video_features import Features, OutputError, extract
 from video_features.outputs.base import SinkResult
 from video_features.outputs.file_names import ExtraFiles
@@ -249,15 +250,15 @@ def test_failed_write_keeps_the_previous_output(tmp_path: Path, monkeypatch: pyt
     assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == before
 
 
-def run(paths: Any, output: Path, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "timm", output=output, **LITE0, **settings))
+def extract_lite0(paths: Any, output: Path, **settings: Any) -> list[Outcome]:
+    return extract_all(paths, "timm", output, **LITE0, **settings)
 
 
 @pytest.mark.slow
 def test_extract_writes_then_skips_then_repairs(tmp_path: Path) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
     output = tmp_path / "out"
-    (first,) = run(video, output, show_pred=True)
+    (first,) = extract_lite0(video, output, show_pred=True)
     assert first.status == "done" and first.features is not None
     sidecar = json.loads((output / FOLDER / "grey_timm.json").read_text())
     assert sidecar["settings"]["model_name"] == "tf_efficientnet_lite0"
@@ -267,14 +268,14 @@ def test_extract_writes_then_skips_then_repairs(tmp_path: Path) -> None:
     assert sidecar["shapes"] == {"timm": [6, 1280]}
     assert {"python", "torch", "timm", "av"} <= set(sidecar["versions"])
 
-    (second,) = run(video, output, show_pred=True)
+    (second,) = extract_lite0(video, output, show_pred=True)
     assert second.status == "skipped" and second.features is not None
     assert np.array_equal(second.features.values["timm"], first.features.values["timm"])
     assert second.features.predictions == first.features.predictions
 
     array = output / FOLDER / "grey_timm.npy"
     array.write_bytes(b"")
-    (third,) = run(video, output, show_pred=True)
+    (third,) = extract_lite0(video, output, show_pred=True)
     assert third.status == "done"
     assert np.array_equal(np.load(array), first.features.values["timm"])
 
@@ -282,10 +283,10 @@ def test_extract_writes_then_skips_then_repairs(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
-    run(video, tmp_path / "out")
-    (refused,) = run(video, tmp_path / "out", fps=5)
+    extract_lite0(video, tmp_path / "out")
+    (refused,) = extract_lite0(video, tmp_path / "out", fps=5)
     assert refused.status == "failed" and "fps was not set and is 5)" in refused.reason
-    (replaced,) = run(video, tmp_path / "out", fps=5, overwrite=True)
+    (replaced,) = extract_lite0(video, tmp_path / "out", fps=5, overwrite=True)
     assert replaced.status == "done"
     assert len(np.load(tmp_path / "out" / FOLDER / "grey_timm.npy")) == 1
 
@@ -294,7 +295,7 @@ def test_repeated_video_is_extracted_once_and_name_clash_fails(tmp_path: Path) -
     (tmp_path / "other").mkdir()
     first = write_video(tmp_path / "grey.mp4", gray_frames(3))
     other = write_video(tmp_path / "other" / "grey.mp4", gray_frames(9))
-    outcomes = run([first, first, other], tmp_path / "out")
+    outcomes = extract_lite0([first, first, other], tmp_path / "out")
     assert [outcome.status for outcome in outcomes] == ["done", "failed"]
     assert str(first) in outcomes[1].reason and str(other) in outcomes[1].reason
 
@@ -302,10 +303,10 @@ def test_repeated_video_is_extracted_once_and_name_clash_fails(tmp_path: Path) -
 @pytest.mark.slow
 def test_input_arrays_are_identified_by_content(tmp_path: Path) -> None:
     rgb = np.stack(list(gray_frames(3)))
-    assert run(rgb, tmp_path, source_fps=5)[0].status == "done"
-    assert run(rgb, tmp_path, source_fps=5)[0].status == "skipped"
-    assert run(255 - rgb, tmp_path, source_fps=5)[0].status == "failed"
-    (refused,) = run(rgb, tmp_path, source_fps=10)
+    assert extract_lite0(rgb, tmp_path, source_fps=5)[0].status == "done"
+    assert extract_lite0(rgb, tmp_path, source_fps=5)[0].status == "skipped"
+    assert extract_lite0(255 - rgb, tmp_path, source_fps=5)[0].status == "failed"
+    (refused,) = extract_lite0(rgb, tmp_path, source_fps=10)
     assert "source_fps was 5 and is 10" in refused.reason
 
 

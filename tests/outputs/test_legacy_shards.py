@@ -26,7 +26,8 @@ GOLDEN = Path(__file__).parent.parent / "golden" / "datasets"
 
 def test_legacy_webdataset_keys_are_read() -> None:
     (path,) = GOLDEN.rglob("*.tar")
-    check((load_features(path, video=name) for name in ("__intro", "__x__")), videos(2))
+    given = dict(zip(("__intro", "__x__"), videos(2).values(), strict=True))
+    check((load_features(path, video=name) for name in given), given)
 
 
 @pytest.mark.usefixtures("installed_families")

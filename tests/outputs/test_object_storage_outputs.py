@@ -19,6 +19,7 @@ from click.testing import CliRunner
 from plugins import install
 from support.media.media_files import gray_frames, write_video
 from support.mocks.s3_server import delete, objects, put, s3
+from support.running import extract_colour
 from video_features import Features, OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
 from video_features.outputs.file_names import ExtraFiles
@@ -45,10 +46,6 @@ def out(s3: str, request: pytest.FixtureRequest) -> str:
     return f"{s3}/{request.node.name}"
 
 
-def run(paths: Any, out: str, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "colour", output=out, device="cpu", **settings))
-
-
 def statuses(outcomes: list[Outcome]) -> list[str]:
     return [outcome.status for outcome in outcomes]
 
@@ -56,7 +53,7 @@ def statuses(outcomes: list[Outcome]) -> list[str]:
 @pytest.mark.parametrize("how", ["save_numpy", "save_pickle"])
 def test_bucket_gets_the_same_files_as_a_folder(videos: list[Path], tmp_path: Path, out: str, how: str) -> None:
     here = list(extract(videos, "colour", output=tmp_path / "out", format=how, device="cpu"))
-    there = run(videos, out, format=how)
+    there = extract_colour(videos, out, format=how)
     names = {path.relative_to(tmp_path / "out").as_posix() for local in here for path in local.files}  # type: ignore[union-attr]
     assert {name for name in objects(out) if name.startswith("colour/")} == names
     for local, remote in zip(here, there, strict=True):
@@ -77,7 +74,7 @@ def test_mirror_layout_keeps_bucket_folders(videos: list[Path], out: str, s3: st
     for name in ("one/a", "one/deep/a", "b"):
         put(f"{s3}/{scheme}_in/{name}.mp4", videos[0].read_bytes())
     root = f"{scheme}://{s3.removeprefix('s3://')}/{scheme}_in"
-    outcomes = run(f"{root}/**/*.mp4", f"{out}/out", layout="mirror", input_root=f"{root}/")
+    outcomes = extract_colour(f"{root}/**/*.mp4", f"{out}/out", layout="mirror", input_root=f"{root}/")
     assert statuses(outcomes) == ["done"] * 3
     found = {name for name in objects(f"{out}/out") if name.endswith("_colour.npy")}
     assert found == {f"colour/{name}_colour.npy" for name in ("one/a", "one/deep/a", "b")}
@@ -92,11 +89,11 @@ def test_sidecar_is_uploaded_last(videos: list[Path], out: str, monkeypatch: pyt
         put_file(self, path, address, *given, **more)
 
     monkeypatch.setattr(s3fs.S3FileSystem, "put_file", fails)
-    (failed,) = run(videos[0], out)
+    (failed,) = extract_colour(videos[0], out)
     assert failed.status == "failed" and f"{out}/colour: cannot be written (OSError: the network" in failed.reason
     assert "colour/a_colour.npy" in objects(out) and "colour/a_colour.json" not in objects(out)
     monkeypatch.setattr(s3fs.S3FileSystem, "put_file", put_file)
-    assert statuses(run(videos[0], out)) == ["done"]
+    assert statuses(extract_colour(videos[0], out)) == ["done"]
 
 
 @pytest.mark.parametrize("lists", [True, False])  # in the process of the run, and in others
@@ -117,7 +114,7 @@ def test_new_video_needs_no_delete_permission(out: str, lists: bool, monkeypatch
 def test_second_run_lists_once_and_writes_nothing(
     videos: list[Path], out: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run(videos, out)
+    extract_colour(videos, out)
     before, calls = objects(out), Counter[str]()
     request = AioBaseClient._make_api_call
 
@@ -126,7 +123,7 @@ def test_second_run_lists_once_and_writes_nothing(
         return request(self, operation, given)
 
     monkeypatch.setattr(AioBaseClient, "_make_api_call", counted)
-    again = run(videos, out)
+    again = extract_colour(videos, out)
     assert statuses(again) == ["skipped"] * 3
     expected = 3 + 1 + 1  # a sidecar per video, one previous read of the first sidecar, and the log of the first run
     assert calls["GetObject"] == expected
@@ -138,23 +135,23 @@ def test_second_run_lists_once_and_writes_nothing(
 
 
 def test_incomplete_output_is_recomputed(videos: list[Path], out: str) -> None:
-    run(videos, out)
+    extract_colour(videos, out)
     delete(f"{out}/colour/a_timestamps_ms.npy")
     put(f"{out}/colour/b_colour.npy", b"short")
     put(f"{out}/colour/c_colour.json", b"{")
-    assert statuses(run(videos, out)) == ["done"] * 3
-    assert statuses(run(videos, out)) == ["skipped"] * 3
+    assert statuses(extract_colour(videos, out)) == ["done"] * 3
+    assert statuses(extract_colour(videos, out)) == ["skipped"] * 3
 
 
 def test_conflicting_output_is_refused_or_replaced(videos: list[Path], out: str) -> None:
-    run(videos[0], out, format="save_pickle")
-    (refused,) = run(videos[0], out, fps=5)
+    extract_colour(videos[0], out, format="save_pickle")
+    (refused,) = extract_colour(videos[0], out, fps=5)
     assert refused.status == "failed"
     assert "fps was not set and is 5)" in refused.reason
-    (replaced,) = run(videos[0], out, fps=5, overwrite=True)
+    (replaced,) = extract_colour(videos[0], out, fps=5, overwrite=True)
     assert replaced.status == "done"
     assert not [name for name in objects(out) if name.endswith(".pkl")], "arrays of the earlier run must be removed"
-    assert statuses(run(videos[0], out, fps=5, overwrite=True)) == ["skipped"]
+    assert statuses(extract_colour(videos[0], out, fps=5, overwrite=True)) == ["skipped"]
 
 
 def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out: str) -> None:
@@ -162,15 +159,15 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
     for path in local.files:
         assert isinstance(path, Path)
         put(f"{out}/{path.relative_to(tmp_path / 'out').as_posix()}", path.read_bytes())
-    (refused,) = run(videos[0], out, fps=5)
+    (refused,) = extract_colour(videos[0], out, fps=5)
     assert "fps was not set and is 5)" in refused.reason
-    assert statuses(run(videos[0], out)) == ["skipped"]
+    assert statuses(extract_colour(videos[0], out)) == ["skipped"]
     put(f"{out}/colour/a_colour.npy", b"half")
-    assert statuses(run(videos[0], out)) == ["done"]
+    assert statuses(extract_colour(videos[0], out)) == ["done"]
 
 
 def test_concurrent_writes_are_seen(videos: list[Path], tmp_path: Path, out: str) -> None:
-    run(videos[0], out)
+    extract_colour(videos[0], out)
     assert [state.done for state in status(out)] == [1]
     script = "import sys; from video_features import extract; list(extract(sys.argv[1], 'colour', output=sys.argv[2]))"
     subprocess.run([sys.executable, "-c", script, str(videos[1]), out], env=install(tmp_path / "other"), check=True)
@@ -181,15 +178,15 @@ def test_names_with_special_characters(videos: list[Path], out: str) -> None:
     names = ["talk #1", "talk #2", "what?", "a[1]"]
     for name in names:
         put(f"{out}/in/{name}.mp4", videos[0].read_bytes())
-    outcomes = run([f"{out}/in/{name}.mp4" for name in names], f"{out}/features")
+    outcomes = extract_colour([f"{out}/in/{name}.mp4" for name in names], f"{out}/features")
     assert statuses(outcomes) == ["done"] * 4
     assert {f"colour/{name}_colour.npy" for name in names} < objects(f"{out}/features").keys()
     assert outcomes[3].features is not None and len(outcomes[3].features.values["colour"]) == 4
 
 
 def test_deleted_features_raise_an_error(videos: list[Path], out: str) -> None:
-    run(videos[0], out)
-    (outcome,) = run(videos[0], out)  # skipped: its features exist only in the bucket
+    extract_colour(videos[0], out)
+    (outcome,) = extract_colour(videos[0], out)  # skipped: its features exist only in the bucket
     delete(f"{out}/colour/a_colour.npy")
     assert outcome.features is not None
     with pytest.raises(OutputError, match=r"colour/a_colour\.npy: cannot be read \(FileNotFoundError"):
@@ -199,13 +196,13 @@ def test_deleted_features_raise_an_error(videos: list[Path], out: str) -> None:
 def test_failures_are_reported_and_retried(videos: list[Path], tmp_path: Path, out: str) -> None:
     damaged = tmp_path / "in" / "d.mp4"
     damaged.write_bytes(b"no video")
-    assert statuses(run([*videos, damaged], out)) == ["done"] * 3 + ["failed"]
+    assert statuses(extract_colour([*videos, damaged], out)) == ["done"] * 3 + ["failed"]
     (state,) = status(out)
     assert (state.videos, state.done, state.failed.total(), state.left) == (4, 3, 1, 0)
     shown = CliRunner().invoke(cli, ["status", out])
     assert shown.exit_code == 0 and "3 done" in shown.output
     write_video(damaged, gray_frames(4))
-    assert statuses(run([], out, retry_failed=True)) == ["done"]
+    assert statuses(extract_colour([], out, retry_failed=True)) == ["done"]
     (state,) = status(out)
     assert (state.done, state.failed.total()) == (4, 0)
 
@@ -215,7 +212,7 @@ def test_videos_are_read_from_a_bucket(videos: list[Path], out: str) -> None:
         put(f"{out}/in/{path.name}", path.read_bytes())
     put(f"{out}/in/notes.txt", b"no video")
     put(f"{out}/in/._a.mp4", b"attributes that a Mac stores")
-    outcomes = run(f"{out}/in/*.mp4", f"{out}/features")
+    outcomes = extract_colour(f"{out}/in/*.mp4", f"{out}/features")
     assert [outcome.location for outcome in outcomes] == [f"{out}/in/{name}.mp4" for name in "abc"]
     assert statuses(outcomes) == ["done"] * 3
     local = list(extract(videos, "colour", device="cpu"))
@@ -223,12 +220,12 @@ def test_videos_are_read_from_a_bucket(videos: list[Path], out: str) -> None:
         assert stored.features is not None and expected.features is not None
         np.testing.assert_array_equal(stored.features.values["colour"], expected.features.values["colour"])
     with pytest.raises(SettingsError, match=r"in/\*\.mkv: no file matches this pattern"):
-        run(f"{out}/in/*.mkv", f"{out}/features")
+        extract_colour(f"{out}/in/*.mkv", f"{out}/features")
 
 
 def test_glob_works_in_a_folder_with_glob_characters(videos: list[Path], out: str) -> None:
     put(f"{out}/My [clips] 1::2/a.mp4", videos[0].read_bytes())
-    (outcome,) = run(f"{out}/My [clips] 1::2/*.mp4", f"{out}/features")
+    (outcome,) = extract_colour(f"{out}/My [clips] 1::2/*.mp4", f"{out}/features")
     assert outcome.status == "done" and outcome.location == f"{out}/My [clips] 1::2/a.mp4"
 
 
@@ -239,12 +236,12 @@ def test_command_line_accepts_bucket_urls(videos: list[Path], out: str) -> None:
     *_, summary = (json.loads(line) for line in found.stderr.splitlines())
     assert summary["done"] == 3
     assert f"{out}/colour/a_colour.npy" in found.stderr
-    assert statuses(run(videos, out)) == ["skipped"] * 3
+    assert statuses(extract_colour(videos, out)) == ["skipped"] * 3
 
 
 def test_unwritable_bucket_stops_the_run(videos: list[Path], s3: str) -> None:
     with pytest.raises(OutputError, match=r"no-such-bucket/.*: cannot be written \((FileNotFound|NoSuchBucket)"):
-        run(videos, "s3://no-such-bucket/features")
+        extract_colour(videos, "s3://no-such-bucket/features")
 
 
 def test_missing_storage_extra_is_named(videos: list[Path], s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,4 +254,4 @@ def test_missing_storage_extra_is_named(videos: list[Path], s3: str, monkeypatch
 
     monkeypatch.setattr(builtins, "__import__", without_fsspec)
     with pytest.raises(OutputError, match=r"s3://bucket/out: a URL needs an extra: .*video_features\[remote\]"):
-        run(videos, f"{s3}/out")
+        extract_colour(videos, f"{s3}/out")

@@ -71,14 +71,18 @@ def inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("corner.py").write_text(FRAME_MODEL)
 
 
-def run(**settings: Any) -> str:
+def extract_corner(**settings: Any) -> str:
     (outcome,) = extract("a.npy", "corner.py", output="out", source_fps=2, device="cpu", **settings)
     assert all(Path(file).exists() for file in outcome.files)
     return outcome.status
 
 
 def test_one_file_holds_all_arrays() -> None:
-    assert [run(format="pt"), run(format="pt"), run(format="pt", verify=True)] == ["done", "skipped", "skipped"]
+    assert [extract_corner(format="pt"), extract_corner(format="pt"), extract_corner(format="pt", verify=True)] == [
+        "done",
+        "skipped",
+        "skipped",
+    ]
     assert sorted(file.name for file in FILE.parent.iterdir()) == ["a_corner.json", "a_corner.pt"]
     assert {key: tensor.tolist() for key, tensor in torch.load(FILE).items()} == {
         "color": COLORS.tolist(),
@@ -92,19 +96,19 @@ def test_one_file_holds_all_arrays() -> None:
 
 
 def test_damaged_or_unfinished_output_is_recomputed() -> None:
-    run(format="pt")
+    extract_corner(format="pt")
     FILE.write_bytes(bytes(FILE.stat().st_size))
-    assert run(format="pt") == "done"
+    assert extract_corner(format="pt") == "done"
     FILE.with_suffix(".json").unlink()
-    assert run(format="pt") == "done"
+    assert extract_corner(format="pt") == "done"
 
 
 def test_file_of_another_program_is_kept() -> None:
     FILE.parent.mkdir(parents=True)
     torch.save(torch.ones(2), FILE)
-    assert run(format="pt") == "failed"
+    assert extract_corner(format="pt") == "failed"
     assert torch.load(FILE).tolist() == [1, 1]
-    assert run(format="pt", overwrite=True) == "done"
+    assert extract_corner(format="pt", overwrite=True) == "done"
 
 
 def test_full_disk_is_reported_as_such() -> None:
@@ -126,7 +130,7 @@ def test_integers_stay_integers(format: str, dtype: str) -> None:
         find_format(f"save_{format}")
     except SettingsError as error:
         pytest.skip(str(error))
-    assert run(format=format, dtype=dtype) == "done"
+    assert extract_corner(format=format, dtype=dtype) == "done"
     assert convert("out", "pt", "copy").run().done == 1
     for folder in ("out", "copy"):
         features = load_features(folder).between(0.5, 1.5)
@@ -141,7 +145,7 @@ def test_recipe_for_a_model_file_writes_tensors(model: str) -> None:
     Path("corner.py").write_text(model)
     Path("mine.yaml").write_text(RECIPE)
     assert len(list(plan("a.npy", "corner.py", source_fps=2, recipe="mine.yaml"))) == 1
-    assert [run(recipe="mine.yaml"), run(recipe="mine.yaml")] == ["done", "skipped"]
+    assert [extract_corner(recipe="mine.yaml"), extract_corner(recipe="mine.yaml")] == ["done", "skipped"]
     both = torch.load("out/mine/both/a.pt")
     assert torch.load("out/mine/a.pt").tolist() == both["x"].tolist() == COLORS.tolist()
     assert torch.load("out/mine/a.pth").tolist() == both["y"].tolist() == IDS.tolist()

@@ -37,7 +37,7 @@ def videos(tmp_path):
     return [write_video(tmp_path / f"{name}.mp4", own) for name, own in zip("abc", frames, strict=True)]
 
 
-def run(videos, vit, folder, *, has_bf16, **settings):
+def extract_vit(videos, vit, folder, *, has_bf16, **settings):
     with simulated_bf16_cpu() if has_bf16 else nullcontext():
         return list(extract(videos, "hf_image", model=vit, runtime="torch", output=folder, **settings))
 
@@ -63,7 +63,7 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
 
 def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):
     for name, given, expected in [("free", {}, "bf16"), ("given", {"precision": "fp32"}, "fp32")]:
-        (first,) = run(videos[:1], vit, tmp_path / name, has_bf16=True, fast=True, **given)
+        (first,) = extract_vit(videos[:1], vit, tmp_path / name, has_bf16=True, fast=True, **given)
         (config,) = (tmp_path / name).rglob("*.yaml")
         with simulated_bf16_cpu():
             arguments = ["extract", "--config", config, *videos, "-o", tmp_path / name]
@@ -81,9 +81,9 @@ def test_gpu_needs_ampere(capability, precision, vit, monkeypatch):
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_folder_resumes_on_another_cpu(format, vit, videos, tmp_path):
     folder, settings = tmp_path / "out", {"format": format}
-    run(videos[:1], vit, folder, has_bf16=True, **settings)  # before the hint to use fast
-    second = run(videos[:2], vit, folder, has_bf16=True, fast=True, **settings)
-    third = run(videos, vit, folder, has_bf16=False, fast=True, **settings)
+    extract_vit(videos[:1], vit, folder, has_bf16=True, **settings)  # before the hint to use fast
+    second = extract_vit(videos[:2], vit, folder, has_bf16=True, fast=True, **settings)
+    third = extract_vit(videos, vit, folder, has_bf16=False, fast=True, **settings)
     assert [outcome.status for outcome in second + third] == ["skipped", "done", "skipped", "skipped", "done"]
     precisions = [load_features(folder, video=name).record["settings"]["precision"] for name in "abc"]
     assert precisions == ["fp32", "bf16", "fp32"]
@@ -94,12 +94,12 @@ def test_folder_resumes_on_another_cpu(format, vit, videos, tmp_path):
 
 def test_exact_run_does_not_take_approximate_outputs(vit, videos, tmp_path):
     folder = tmp_path / "out"
-    run(videos[:1], vit, folder, has_bf16=True, fast=True)
-    run(videos[:2], vit, folder, has_bf16=False, fast=True)
-    refused, kept = run(videos[:2], vit, folder, has_bf16=True)
+    extract_vit(videos[:1], vit, folder, has_bf16=True, fast=True)
+    extract_vit(videos[:2], vit, folder, has_bf16=False, fast=True)
+    refused, kept = extract_vit(videos[:2], vit, folder, has_bf16=True)
     assert refused.status == "failed" and "set fast=True to keep" in refused.reason and kept.status == "skipped"
     assert status(folder)[0].done == 1
-    replaced = run(videos[:2], vit, folder, has_bf16=True, overwrite=True)
+    replaced = extract_vit(videos[:2], vit, folder, has_bf16=True, overwrite=True)
     assert [outcome.status for outcome in replaced] == ["done", "skipped"]
     assert {features.record["settings"]["precision"] for features in iter_features(folder)} == {"fp32"}
 

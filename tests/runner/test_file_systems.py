@@ -15,13 +15,13 @@ from support.media.media_files import gray_frames, write_video
 from support.mocks import file_systems
 from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import skip_on_windows
+from support.running import extract_all, extract_colour
 from support.stress.changing_archive import encode, to_content
 from video_features import (
     OutputError,
     Video,
     VideoFeaturesError,
     convert,
-    extract,
     find_duplicates,
     iter_features,
     open_index,
@@ -49,10 +49,6 @@ def write(*paths, first=1):
         path.write_bytes(encode(content))
 
 
-def run(videos="v", feature="colour", **settings):
-    return list(extract(videos, feature, output="out", device="cpu", **settings))
-
-
 def list_contents():
     paths = [(Path(one.source).relative_to(Path.cwd()), one) for one in iter_features("out")]
     return sorted((path.as_posix(), to_content(one.embeddings[0])) for path, one in paths)
@@ -69,7 +65,7 @@ def test_claims_of_a_killed_release_are_taken_over_without_optional_calls(root, 
     lease.write_text("filelock/2\npid=9742\nhost=node7\nmode=lease\ntoken=41b9\nduration=60.0\nstart=24468\n")
     os.utime(lease, (1e9, 1e9))
     file_systems.refuse_optional_calls(monkeypatch)
-    assert [outcome.status for outcome in run(format="parquet")] == ["done", "done"]
+    assert [outcome.status for outcome in extract_colour(format="parquet")] == ["done", "done"]
     assert len(list(out.glob("colour/*.parquet"))) == 1 and not list(lease.parent.iterdir())
 
 
@@ -81,7 +77,7 @@ def test_mounted_bucket_is_warned_about_once(mount, shard, count, root, monkeypa
     write("v/a.avi", "v/b.avi")
     Path("mounts").write_text(f"/dev/vda / ext4 rw 0 0\nremote:my\\040bucket {root}/out {mount} rw,nosuid 0 0\n")
     monkeypatch.setattr("video_features.storage.mounts.MOUNT_TABLE", root / "mounts")
-    run(shard=shard)
+    extract_colour(shard=shard)
     assert caplog.text.count('shard="1/2"') == count
 
 
@@ -91,10 +87,10 @@ def test_mounted_bucket_is_warned_about_once(mount, shard, count, root, monkeypa
 def test_new_letter_case_is_a_move(disk, recursive, format, root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / disk)
     write("v/a.avi", "v/b.avi")
-    run(recursive=recursive, format=format)
+    extract_colour(recursive=recursive, format=format)
     Path("v/a.avi").rename("spare").rename("v/A.avi")
     for prune, change in ((False, "moved"), (True, "")):
-        assert run(recursive=recursive, format=format, prune=prune)[0].change == change
+        assert extract_colour(recursive=recursive, format=format, prune=prune)[0].change == change
         assert list_contents() == [("v/A.avi", 1), ("v/b.avi", 2)]
         assert not find_duplicates("out", threshold=0.99999, with_flat=True).pairs
         assert [(report.videos, report.done) for report in status("out")] == [(2, 2)]
@@ -104,9 +100,9 @@ def test_new_letter_case_is_a_move(disk, recursive, format, root, monkeypatch):
 def test_features_from_before_and_after_a_new_letter_case_are_of_one_video(root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / "v")
     write("v/trip/a.avi")
-    run(recursive=True)
+    extract_colour(recursive=True)
     Path("v/trip").rename("spare").rename("v/Trip")
-    run(feature="channel", recursive=True, prune=True)
+    extract_all("v", "channel", recursive=True, prune=True)
     (video,) = open_index("out").videos
     assert video.path == str(root / "v/Trip/a.avi") and len(video.outputs) == 2 and not video.is_missing
 
@@ -115,20 +111,20 @@ def test_features_from_before_and_after_a_new_letter_case_are_of_one_video(root,
 @pytest.mark.parametrize("recursive", [False, True])
 def test_folder_that_is_typed_in_another_case_has_the_same_videos(content, recursive, root, monkeypatch):
     write("v/a.avi")
-    run(recursive=recursive)
+    extract_colour(recursive=recursive)
     write("v/a.avi", first=content)
     file_systems.ignore_case(monkeypatch, root)
     open_video = av.open
     monkeypatch.setattr(av, "open", lambda path, **options: open_video("v/a.avi", **options))
     for _ in range(2):
-        run("V", recursive=recursive, overwrite=True, prune=True)
+        extract_colour("V", recursive=recursive, overwrite=True, prune=True)
         assert [(one.name, to_content(one.embeddings[0])) for one in iter_features("out")] == [("a", content)]
 
 
 def test_sidecar_in_another_case_than_its_arrays_is_read(root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / "out")
     write("v/a.avi")
-    run()
+    extract_colour()
     Path("out/colour/a_colour.json").rename("out/colour/A_colour.json")
     assert list_contents() == [("v/a.avi", 1)]
 
@@ -136,7 +132,7 @@ def test_sidecar_in_another_case_than_its_arrays_is_read(root, monkeypatch):
 def test_names_that_differ_in_case_do_not_replace_each_other(root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / "out")
     write("v/a.avi", "w/A.avi")
-    assert [outcome.status for outcome in run(["v/a.avi", "w/A.avi"])] == ["done", "failed"]
+    assert [outcome.status for outcome in extract_colour(["v/a.avi", "w/A.avi"])] == ["done", "failed"]
     assert list_contents() == [("v/a.avi", 1)]
 
 
@@ -145,19 +141,19 @@ def test_names_that_differ_in_case_do_not_replace_each_other(root, monkeypatch):
 def test_forbidden_characters_fail_only_their_video(format, root, monkeypatch):
     file_systems.forbid_characters(monkeypatch, root / "out")
     write("v/12:30 what?.avi", "v/b.avi")
-    failed, done = run(format=format)
+    failed, done = extract_colour(format=format)
     assert "characters in a name: : ?" in failed.reason and (failed.fault, done.status) == ("video", "done")
-    assert run(Video("v/12:30 what?.avi", id="noon"), format=format)[0].status == "done"
+    assert extract_colour(Video("v/12:30 what?.avi", id="noon"), format=format)[0].status == "done"
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(0, "skipped"), (0.12, "skipped"), (2, "skipped"), (4, "failed")])
 def test_video_without_a_digest_may_move_to_a_coarser_disk(seconds, expected):
     write_video(Path("a.avi"), gray_frames(40, 128, 128), codec="rawvideo", pix_fmt="bgr24")
     os.utime("a.avi", ns=(0, 10**18 + 123_456_789))
-    assert "sha256" not in run(Video("a.avi", 0, 0.1))[0].features.record["source"]
+    assert "sha256" not in extract_colour(Video("a.avi", 0, 0.1))[0].features.record["source"]
     os.renames("a.avi", "disk/a.avi")
     os.utime("disk/a.avi", ns=(0, 10**18 + round(seconds * 1e9)))
-    assert run(Video("disk/a.avi", 0, 0.1))[0].status == expected
+    assert extract_colour(Video("disk/a.avi", 0, 0.1))[0].status == expected
 
 
 @pytest.mark.parametrize("is_swapped", [False, True])
@@ -170,23 +166,23 @@ def test_content_decides_when_only_the_inode_changes_during_a_read(is_swapped, r
     if is_swapped:
         open_task = Task.open
         monkeypatch.setattr(Task, "open", lambda *given: Path("v/b.avi").replace("v/a.avi") and open_task(*given))
-    (outcome,) = run("v/a.avi")
+    (outcome,) = extract_colour("v/a.avi")
     assert "changed while" in outcome.reason if is_swapped else outcome.status == "done"
 
 
 def test_rename_is_found_although_folders_keep_their_time(root, monkeypatch):
     file_systems.freeze_folder_times(monkeypatch, root)
     write("v/a.avi")
-    run()
+    extract_colour()
     write("v/b.avi", first=2)
-    run()
+    extract_colour()
     Path("v/b.avi").rename("v/c.avi")
-    assert [outcome.change for outcome in run()] == ["", "moved"]
+    assert [outcome.change for outcome in extract_colour()] == ["", "moved"]
 
 
 def test_input_is_protected_although_its_inode_changes(root, monkeypatch):
     write("v/a.avi")
-    run()
+    extract_colour()
     Path("rows.csv").write_text("path\nv/a.avi\n")
     file_systems.renumber_inodes(monkeypatch, root)
     file_systems.ignore_case(monkeypatch, root)
@@ -197,10 +193,10 @@ def test_input_is_protected_although_its_inode_changes(root, monkeypatch):
 @pytest.mark.parametrize(("folder", "num_kept"), [("private", 2), ("lost+found", 1)])
 def test_unreadable_subfolder_may_hide_a_video(folder, num_kept, monkeypatch):
     write("v/a.avi", "v/b.avi")
-    run(recursive=True)
+    extract_colour(recursive=True)
     os.renames("v/a.avi", f"v/{folder}/a.avi")
     fail_to_read(monkeypatch, f"v/{folder}", errno.EACCES)
-    run(recursive=True, prune=True)
+    extract_colour(recursive=True, prune=True)
     assert len(list_contents()) == num_kept
 
 
@@ -209,26 +205,26 @@ def test_read_only_disk_is_named_as_the_cause(root, monkeypatch):
     Path("out").mkdir()
     make_read_only(monkeypatch, root / "out")
     with pytest.raises(OutputError, match=os.strerror(errno.EROFS)):
-        run()
+        extract_colour()
 
 
 def test_status_and_dry_run_agree_on_deleted_predictions():
     write("v/a.avi", "v/b.avi")
     settings = {"model": "tf_efficientnet_lite0", "show_pred": True, "runtime": "torch"}
-    run(feature="timm", **settings)
+    extract_all("v", "timm", **settings)
     next(Path("out").rglob("a_timm_pred.jsonl")).unlink()
     assert [one.actions["timm"] for one in plan("v", "timm", output="out", **settings)] == ["extract", "skip"]
     assert [(report.done, report.left) for report in status("out")] == [(1, 1)]
     advice = CliRunner().invoke(cli, ["status", "out"]).output
     assert "rerun" in advice and "--verify" not in advice
-    assert [outcome.status for outcome in run(feature="timm", **settings)] == ["done", "skipped"]
+    assert [outcome.status for outcome in extract_all("v", "timm", **settings)] == ["done", "skipped"]
 
 
 def test_order_of_runs_survives_a_copy():
     write("v/a.avi", "v/b.avi")
-    run(extraction_total=1)
+    extract_colour(extraction_total=1)
     (first,) = Path("out/.video_features/runs").glob("*.json")
-    run("v/a.avi", extraction_total=2, overwrite=True)
+    extract_colour("v/a.avi", extraction_total=2, overwrite=True)
     os.utime(first, (2e9, 2e9))
     assert [report.settings["extraction_total"] for report in status("out")] == [2, 1]
 
@@ -236,7 +232,7 @@ def test_order_of_runs_survives_a_copy():
 def test_stray_array_is_left_out(caplog):
     write("v/a.avi")
     shutil.copy("v/a.avi", "v/b.avi")
-    run()
+    extract_colour()
     shutil.copy("out/colour/a_colour.npy", "out/colour/backup_colour.npy")
     list(convert("out", "parquet", output="packed"))
     for folder in ("out", "packed"):

@@ -13,6 +13,7 @@ from PIL import Image
 
 from plugins import colour
 from support.platforms import portable
+from support.running import extract_colour
 from support.stress.changing_archive import encode, to_content
 from video_features import extract, load_features, open_index, status
 from video_features.analysis.classification.labels import read_labels
@@ -42,8 +43,8 @@ def link(path: str, target: str, content: int | None = None) -> None:
     Path(path).symlink_to(os.path.relpath(target, Path(path).parent))
 
 
-def run(paths: Any = "v", **settings: Any) -> list[tuple[str, str]]:
-    outcomes = extract(paths, "colour", **{"output": "out", "device": "cpu", "recursive": True, **settings})
+def extract_changes(paths: Any = "v", **settings: Any) -> list[tuple[str, str]]:
+    outcomes = extract_colour(paths, **{"recursive": True, **settings})
     return [(outcome.status, outcome.change) for outcome in outcomes]
 
 
@@ -69,31 +70,31 @@ def test_links_are_listed_found_and_pruned(embedded: list[int]) -> None:
     link("v/train/a.avi", "blobs/1f", 1)
     link("v/val/b.avi", "blobs/1f")
     link("v/val/c.avi", "v/.git/annex/objects/2e.avi", 2)
-    run()
+    extract_changes()
     assert listed() == {"v/train/a.avi": 1, "v/val/b.avi": 1, "v/val/c.avi": 2}
     assert to_content(load_features("out", video="v/.git/annex/objects/2e.avi").embeddings[0]) == 2
-    assert run() == [("skipped", "")] * 3
+    assert extract_changes() == [("skipped", "")] * 3
     Path("v/val/b.avi").unlink()
     Path("v/val/c.avi").rename("v/train/c.avi")
     embedded.clear()
-    run(prune=True)
+    extract_changes(prune=True)
     assert listed() == {"v/train/a.avi": 1, "v/train/c.avi": 2}
     assert not embedded
 
 
 def test_link_with_another_target_has_changed() -> None:
     link("v/a.avi", "blobs/1f", 1)
-    run()
+    extract_changes()
     link("v/a.avi", "blobs/2e", 2)
-    assert run(overwrite=True) == [("done", "changed")]
+    assert extract_changes(overwrite=True) == [("done", "changed")]
     assert listed() == {"v/a.avi": 2}
 
 
 def test_outputs_follow_the_next_snapshot() -> None:
     link("snapshots/1/a.avi", "blobs/1f", 1)
     link("snapshots/2/a.avi", "blobs/1f")
-    run("snapshots/1")
-    assert run("snapshots/2") == [("skipped", "moved")]
+    extract_changes("snapshots/1")
+    assert extract_changes("snapshots/2") == [("skipped", "moved")]
     assert listed() == {"snapshots/2/a.avi": 1}
 
 
@@ -101,9 +102,9 @@ def test_linked_subfolder_keeps_its_path_and_a_linked_input_folder_does_not() ->
     link("raw/cats/a.avi", "blobs/1f", 1)
     link("v/cat", "raw/cats")
     link("shortcut", "v")
-    run("shortcut")
+    extract_changes("shortcut")
     assert listed() == {"v/cat/a.avi": 1}
-    assert run("v") == [("skipped", "")]
+    assert extract_changes("v") == [("skipped", "")]
     assert [report.done for report in status("out")] == [1]
 
 
@@ -112,12 +113,12 @@ def test_legacy_outputs_get_the_path_of_their_link(store: str, embedded: list[in
     link("v/cat/a.avi", f"{store}/1f", 1)
     link("v/dog/b.avi", f"{store}/1f")
     link("v/dog/c.avi", f"{store}/2e", 2)
-    run()
+    extract_changes()
     record_targets()
     files = sorted(Path("out/colour").rglob("*.*"))
     assert to_content(load_features("out", video="v/dog/c.avi").embeddings[0]) == 2
     embedded.clear()
-    assert run(prune=True) == [("skipped", "moved")] * 3
+    assert extract_changes(prune=True) == [("skipped", "moved")] * 3
     assert listed() == {"v/cat/a.avi": 1, "v/dog/b.avi": 1, "v/dog/c.avi": 2}
     assert not embedded
     assert sorted(Path("out/colour").rglob("*.*")) == files
@@ -125,7 +126,7 @@ def test_legacy_outputs_get_the_path_of_their_link(store: str, embedded: list[in
 
 def test_legacy_output_and_a_new_one_are_one_video() -> None:
     link("v/a.avi", "blobs/1f", 1)
-    run()
+    extract_changes()
     record_targets()
     list(extract("v", "quality", output="out", recursive=True))
     (video,) = open_index("out").videos
@@ -137,9 +138,9 @@ def test_outputs_behind_a_broken_link_are_not_pruned() -> None:
     link("v/dropped.avi", "disk/2e", 2)
     link("disk/2024/b.avi", "blobs/3d", 3)
     link("v/2024", "disk/2024")
-    run()
+    extract_changes()
     shutil.rmtree("disk")
-    run(prune=True)
+    extract_changes(prune=True)
     assert listed() == {"v/a.avi": 1, "v/dropped.avi": 2, "v/2024/b.avi": 3}
 
 
@@ -147,7 +148,7 @@ def test_outputs_behind_a_broken_link_are_not_pruned() -> None:
 def test_class_folders_of_links(extracted: str) -> None:
     link("v/cat/a.avi", "raw/1.avi", 1)
     link("v/dog/b.avi", "raw/2.avi", 2)
-    run(extracted)
+    extract_changes(extracted)
     index = open_index("out")
     labels = read_labels("v", index, label_column="label", group_column=None, video_root=None, source_fps=None)
     found = {to_content(index.load(video).embeddings[0]): ranges[0].label for video, ranges in labels.ranges.items()}
@@ -161,7 +162,7 @@ def test_segment_table_may_have_any_path_to_a_video(in_table: str, given: str) -
     link("w/b.avi", "raw/1.avi")
     link("shortcut", "raw")
     Path("parts.csv").write_text(f"path,start_seconds,end_seconds\n{in_table},0,0.01\n")
-    assert run(given, segments="parts.csv") == [("done", "new")]
+    assert extract_changes(given, segments="parts.csv") == [("done", "new")]
     assert len(load_features("out")) == 1
 
 
@@ -173,7 +174,7 @@ def link_frames(path: str, target: str, red: int) -> None:
 
 
 def run_frames(*paths: str, **settings: Any) -> list[str]:
-    return [status for status, _ in run(paths, **{"recursive": False, "source_fps": 5, **settings})]
+    return [status for status, _ in extract_changes(paths, **{"recursive": False, "source_fps": 5, **settings})]
 
 
 def reds_by_name() -> dict[str, int]:

@@ -14,7 +14,8 @@ from torch import nn
 
 from plugins import colour
 from support.media.media_files import write_video
-from video_features import compare, extract
+from support.running import extract_all
+from video_features import compare
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter
 from video_features.inputs.tables.precut import PrecutDetector, Verdict
@@ -54,8 +55,8 @@ def write_segments(videos: list[Path], bounds: list[list[str]]) -> str:
     return str(table)
 
 
-def run(videos: list[Path], feature: str, **settings: Any) -> list[Any]:
-    return list(extract(videos, feature, output=videos[0].parent / "out", runtime="torch", **settings))
+def extract_beside(videos: list[Path], feature: str, **settings: Any) -> list[Any]:
+    return extract_all(videos, feature, videos[0].parent / "out", runtime="torch", **settings)
 
 
 def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
@@ -78,10 +79,12 @@ def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
 def check_outdated(videos: list[Path], expected: list[bool], feature: str, revision: int = 1, **settings: Any) -> None:
     """Backdate the outputs to a revision, and run again."""
     backdate(videos[0].parent / "out", computed_by=revision, skipped_by=revision)
-    assert ["outdated" in str(outcome.warnings) for outcome in run(videos, feature, **settings)] == expected
-    assert {(outcome.status, outcome.warnings) for outcome in run(videos, feature, **settings)} == {("skipped", ())}
+    assert ["outdated" in str(outcome.warnings) for outcome in extract_beside(videos, feature, **settings)] == expected
+    assert {(outcome.status, outcome.warnings) for outcome in extract_beside(videos, feature, **settings)} == {
+        ("skipped", ())
+    }
     for recomputed in (expected, [False, False]):
-        outcomes = run(videos, feature, overwrite=True, **settings)
+        outcomes = extract_beside(videos, feature, overwrite=True, **settings)
         assert [outcome.status == "done" for outcome in outcomes] == recomputed
         assert not any(outcome.warnings for outcome in outcomes)
 
@@ -91,7 +94,7 @@ def check_outdated(videos: list[Path], expected: list[bool], feature: str, revis
 )
 def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: Any, is_outdated: bool) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
-    run(videos, "wide", **settings)
+    extract_beside(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", **settings)
 
 
@@ -100,20 +103,22 @@ def test_tencrop_without_its_last_clip(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(registry.family("i3d_resnet50"), "build_model", lambda self, path: model)
     videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 48, 64, 3), np.uint8)) for count in (16, 17)]
     settings = {"recipe": "ucfcrime-i3d-tencrop", "weights": __file__}
-    run(videos, "i3d_resnet50", tail="drop", **settings)
+    extract_beside(videos, "i3d_resnet50", tail="drop", **settings)
     backdate(tmp_path / "out", computed_by=3, skipped_by=3)
     for expected in ([False, True], [False, False]):
-        outcomes = run(videos, "i3d_resnet50", **settings)
+        outcomes = extract_beside(videos, "i3d_resnet50", **settings)
         assert [outcome.status for outcome in outcomes] == ["skipped", "skipped"]
         assert ["outdated" in str(outcome.warnings) for outcome in outcomes] == expected
-    assert [len(outcome.features) for outcome in run(videos, "i3d_resnet50", overwrite=True, **settings)] == [1, 2]
+    assert [
+        len(outcome.features) for outcome in extract_beside(videos, "i3d_resnet50", overwrite=True, **settings)
+    ] == [1, 2]
 
 
 def test_window_that_was_taken_for_a_clip(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     table = write_segments(videos, [["0,0.2", "0.2,0.3"], ["0,0.2", "0.2,1"]])
     with mock.patch.object(PrecutDetector, "judge", return_value=Verdict.CUT):
-        run(videos, "wide", segments=table)
+        extract_beside(videos, "wide", segments=table)
     check_outdated(videos, [False, True], "wide", revision=4, segments=table)
 
 
@@ -133,26 +138,26 @@ def test_predictions_of_the_middle_frame(
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     monkeypatch.setattr(Wide, "build_model", lambda self, checkpoint: model)
     monkeypatch.setattr(Wide, "get_labels", lambda self: ["red", "green", "blue"])
-    run(videos, "wide", **settings)
+    extract_beside(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", revision=5, **settings)
 
 
 def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
-    run(videos, "wide")
+    extract_beside(videos, "wide")
     backdate(videos[0].parent / "out", computed_by=1, skipped_by=2)
-    assert {(outcome.status, outcome.warnings) for outcome in run(videos, "wide")} == {("skipped", ())}
+    assert {(outcome.status, outcome.warnings) for outcome in extract_beside(videos, "wide")} == {("skipped", ())}
 
 
 def test_pwc(videos: list[Path], synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     settings = {"weights": synthetic_checkpoint("pwc", "pwc"), "extraction_total": 2}
-    run(videos, "pwc", **settings)
+    extract_beside(videos, "pwc", **settings)
     check_outdated(videos, [True, True], "pwc", revision=2, **settings)
 
 
 def test_compare_reports_legacy_pwc(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
-    run(videos, "wide")
+    extract_beside(videos, "wide")
     root = videos[0].parent / "out"
     for sidecar in (root / "wide").rglob("*.json"):  # list PWC-Net among the weights, as I3D's flow stream does
         metadata = json.loads(sidecar.read_text())
@@ -185,10 +190,10 @@ def test_pooled_unit_vectors(videos: list[Path], monkeypatch: pytest.MonkeyPatch
 
     settings = {"segments": write_segments(videos, [["0,0.4"]] * 2), "per": "shot", "dtype": dtype}
     colour.change_stream(monkeypatch, preprocess=find_line)
-    run(videos, "colour", **settings)
+    extract_beside(videos, "colour", **settings)
     colour.change_stream(monkeypatch, is_normalized=True)
     check_outdated(videos, [False, True], "colour", **settings)
-    pooled = run(videos, "colour", **settings)[1].features.embeddings
+    pooled = extract_beside(videos, "colour", **settings)[1].features.embeddings
     assert np.sort(pooled[0])[-2:] == pytest.approx(np.array([3, 7]) / np.hypot(3, 7), abs=0.01)
 
 
@@ -214,7 +219,7 @@ def test_min_change(
     }
     with monkeypatch.context() as legacy:
         legacy.setattr(change_filter, "PIXEL_WEIGHT", 0)
-        run(videos, "colour", **settings)
+        extract_beside(videos, "colour", **settings)
     check_outdated(videos, [False, is_outdated], "colour", **settings)
 
 
@@ -224,7 +229,7 @@ def test_token_grids_are_compared_with_recomputed_ones(videos: list[Path], is_sc
     write_video(videos[1], np.random.default_rng(0).integers(0, 256, (10, 64, 48, 3), np.uint8))
     model: Any = nn.Sequential(nn.Conv2d(3, 4, 8, 8))
     settings: Any = {"modules": "0", "pool": "tokens", "token_grid": 3}
-    run(videos, model, **settings)
+    extract_beside(videos, model, **settings)
     if is_scrambled:
         (file,) = videos[0].parent.glob("out/**/edited_0.npy")
         np.save(file, np.load(file).swapaxes(1, 2))

@@ -99,7 +99,9 @@ def videos() -> list[str]:
     return names
 
 
-def run(caplog: pytest.LogCaptureFixture, videos: Any, feature: str = "pixels", **settings: Any) -> list[str]:
+def collect_warnings(
+    caplog: pytest.LogCaptureFixture, videos: Any, feature: str = "pixels", **settings: Any
+) -> list[str]:
     """Extract into `out`, and return the warnings."""
     caplog.clear()
     assert not extract(videos, feature, output="out", runtime="torch", **settings).run(progress=False).failed
@@ -107,7 +109,7 @@ def run(caplog: pytest.LogCaptureFixture, videos: Any, feature: str = "pixels", 
 
 
 def test_prompts_without_predictions(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    (warning,) = run(caplog, videos, "prompted", pred_texts=["a dog"])
+    (warning,) = collect_warnings(caplog, videos, "prompted", pred_texts=["a dog"])
     assert "pred_texts" in warning and "add show_pred=True" in warning
     load("prompted", pred_texts=["a dog"])
     plan(videos, "prompted", pred_texts=["a dog"])
@@ -121,13 +123,13 @@ def test_prompts_without_predictions(caplog: pytest.LogCaptureFixture, videos: l
 
 
 def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    assert run(caplog, videos, overwrite=True) == []  # nothing was there
-    assert run(caplog, videos) == []
+    assert collect_warnings(caplog, videos, overwrite=True) == []  # nothing was there
+    assert collect_warnings(caplog, videos) == []
     for inputs in (videos, ["a.mp4", *videos]):
-        (warning,) = run(caplog, inputs, overwrite=True)
+        (warning,) = collect_warnings(caplog, inputs, overwrite=True)
         assert "overwrite=True replaces only" in warning and "kept 3 outputs" in warning
     write_video(Path("a.mp4"), gray_frames(9, 4, 4))
-    assert run(caplog, ["a.mp4", *videos], overwrite=True) == []  # it has replaced one
+    assert collect_warnings(caplog, ["a.mp4", *videos], overwrite=True) == []  # it has replaced one
 
     shutil.rmtree("out/pixels")  # as the hint says
     assert extract(videos, "pixels", output="out", overwrite=True).run().done == 3
@@ -143,17 +145,17 @@ def test_video_with_other_settings(
     if is_array:
         added = {"b": np.zeros((4, 4, 4, 3), np.uint8), "c": np.ones((4, 4, 4, 3), np.uint8)}
         settings["source_fps"] = 25
-    assert run(caplog, "a.mp4", frame_step=2, format=format) == []
-    (warning,) = run(caplog, added, **settings)
+    assert collect_warnings(caplog, "a.mp4", frame_step=2, format=format) == []
+    (warning,) = collect_warnings(caplog, added, **settings)
     assert "mixes the pixels features in out: the output 'a' was extracted with other settings" in warning
     assert "frame_step was 2 and" in warning
-    assert run(caplog, added, **settings) == []  # adds nothing
-    assert run(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
-    assert run(caplog, "d.mp4", frame_step=2, format=format) == []
+    assert collect_warnings(caplog, added, **settings) == []  # adds nothing
+    assert collect_warnings(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
+    assert collect_warnings(caplog, "d.mp4", frame_step=2, format=format) == []
 
 
 def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    run(caplog, "a.mp4", frame_step=2)
+    collect_warnings(caplog, "a.mp4", frame_step=2)
     for options in (["--dry-run"], []):
         result = CliRunner().invoke(cli, ["extract", "pixels", *videos, "-o", "out", *options])
         assert result.exit_code == 0
@@ -161,18 +163,18 @@ def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture
 
 
 def test_overwrite_of_some_videos(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    run(caplog, videos, frame_step=2)
-    (warning,) = run(caplog, videos[:2], overwrite=True)
+    collect_warnings(caplog, videos, frame_step=2)
+    (warning,) = collect_warnings(caplog, videos[:2], overwrite=True)
     assert "this run has mixed the pixels features in out: the output 'd' was extracted with" in warning
-    assert run(caplog, "a.mp4") == []  # it has the settings of most outputs
-    assert run(caplog, videos, overwrite=True) == []  # as the hint says
+    assert collect_warnings(caplog, "a.mp4") == []  # it has the settings of most outputs
+    assert collect_warnings(caplog, videos, overwrite=True) == []  # as the hint says
 
 
 def test_overwrite_ignores_the_copy_under_a_former_name(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    run(caplog, "a.mp4", frame_step=2)
+    collect_warnings(caplog, "a.mp4", frame_step=2)
     Path("a.mp4").rename("z.mp4")
-    run(caplog, "z.mp4", frame_step=2)
-    assert run(caplog, "z.mp4", overwrite=True) == []
+    collect_warnings(caplog, "z.mp4", frame_step=2)
+    assert collect_warnings(caplog, "z.mp4", overwrite=True) == []
 
 
 @pytest.mark.parametrize(
@@ -193,13 +195,13 @@ def test_ordinary_additions(
 ) -> None:
     for name in "ab":
         Path(f"{name}.csv").write_text(f"path,start_seconds,end_seconds\n{name}.mp4,0,0.1\n")
-    run(caplog, "a.mp4", **first)
-    assert run(caplog, "b.mp4", **second) == []
+    collect_warnings(caplog, "a.mp4", **first)
+    assert collect_warnings(caplog, "b.mp4", **second) == []
 
 
 def test_added_array_reads_few_other_outputs(caplog: pytest.LogCaptureFixture) -> None:
     arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
-    run(caplog, arrays, source_fps=25, frame_step=2)
+    collect_warnings(caplog, arrays, source_fps=25, frame_step=2)
     with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
-        assert len(run(caplog, {"new": arrays["v0"]}, source_fps=25)) == 1
+        assert len(collect_warnings(caplog, {"new": arrays["v0"]}, source_fps=25)) == 1
     assert parse.call_count < 15

@@ -22,6 +22,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from support.media.media_files import gray_frames, write_video
+from support.running import extract_all
 from support.waiting import wait_until
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
@@ -51,8 +52,8 @@ def weights(tmp_path: Path) -> Path:
     return tmp_path / "weights.pth"
 
 
-def run(paths: Any, tmp_path: Path, **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "trouble", output=tmp_path / "out", device="cpu", **settings))
+def extract_trouble(paths: Any, tmp_path: Path, **settings: Any) -> list[Outcome]:
+    return extract_all(paths, "trouble", tmp_path / "out", **settings)
 
 
 def statuses(outcomes: list[Outcome]) -> list[str]:
@@ -74,10 +75,10 @@ def test_each_outcome_is_logged_as_one_line(
     videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path / "in")
-    run(["a.mp4", "missing.mp4"], tmp_path)
-    run(["a.mp4"], tmp_path)  # a skipped video adds no line
+    extract_trouble(["a.mp4", "missing.mp4"], tmp_path)
+    extract_trouble(["a.mp4"], tmp_path)  # a skipped video adds no line
     (tmp_path / "out" / "outcomes.jsonl").open("a").write('{"torn')
-    run(["a.mp4", "missing.mp4", "b.mp4"], tmp_path)
+    extract_trouble(["a.mp4", "missing.mp4", "b.mp4"], tmp_path)
     text = (tmp_path / "out" / "outcomes.jsonl").read_text().replace('{"torn\n', "")
     lines = [json.loads(line) for line in text.splitlines()]
     lines.sort(key=lambda line: line["location"])  # a missing video is reported before other videos are done
@@ -117,13 +118,13 @@ def test_concurrent_appends_are_atomic_and_a_torn_line_is_ignored(tmp_path: Path
 def test_finished_videos_are_skipped_without_loading_a_model(
     videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert statuses(run(videos, tmp_path)) == ["done"] * 3
+    assert statuses(extract_trouble(videos, tmp_path)) == ["done"] * 3
 
     def fail_on_load(*_: object) -> None:
         raise AssertionError("no model may be loaded")
 
     monkeypatch.setattr(ModelHost, "load", fail_on_load)
-    assert statuses(run(videos, tmp_path, batch_size=2)) == ["skipped"] * 3
+    assert statuses(extract_trouble(videos, tmp_path, batch_size=2)) == ["skipped"] * 3
 
 
 def change_settings(video: Path, weights: Path) -> dict[str, Any]:
@@ -156,11 +157,11 @@ def test_rerun_and_status_report_conflicts(
     change: Callable[[Path, Path], dict[str, Any]],
     message: str,
 ) -> None:
-    assert statuses(run(videos, tmp_path, weights=weights)) == ["done"] * 3
+    assert statuses(extract_trouble(videos, tmp_path, weights=weights)) == ["done"] * 3
     (before,) = status(tmp_path / "out")
     assert (before.videos, before.done, before.left) == (3, 3, 0) and not before.conflicting and not before.notes
     settings = change(videos[1], weights)
-    again = run(videos, tmp_path, weights=weights, **settings)
+    again = extract_trouble(videos, tmp_path, weights=weights, **settings)
     changes_all = change in (change_settings, change_weights)
     assert statuses(again) == ["failed" if changes_all or k == 1 else "skipped" for k in range(3)]
     assert re.search(message, again[1].reason), again[1].reason
@@ -168,13 +169,13 @@ def test_rerun_and_status_report_conflicts(
     expected = {change_settings: (3, 0), change_weights: (0, 3), change_content: (2, 1)}[change]
     assert (after.done, after.conflicting.total()) == expected
     assert change is not change_weights or re.search(message, next(iter(after.conflicting)))
-    overwritten = run(videos, tmp_path, weights=weights, overwrite=True, **settings)
+    overwritten = extract_trouble(videos, tmp_path, weights=weights, overwrite=True, **settings)
     assert statuses(overwritten) == ["done" if changes_all or k == 1 else "skipped" for k in range(3)]
     assert status(tmp_path / "out")[0].done == 3
 
 
 def test_status_reports_changed_weights_before_a_rerun(videos: list[Path], weights: Path, tmp_path: Path) -> None:
-    run(videos, tmp_path, weights=weights)
+    extract_trouble(videos, tmp_path, weights=weights)
     weights.write_bytes(b"two")
     (report,) = status(tmp_path / "out")
     assert report.done == 0 and report.conflicting.total() == 3
@@ -185,11 +186,11 @@ def test_status_reports_changed_weights_before_a_rerun(videos: list[Path], weigh
 
 
 def test_moved_video_is_still_done(videos: list[Path], tmp_path: Path) -> None:
-    run(videos[0], tmp_path)
+    extract_trouble(videos[0], tmp_path)
     (tmp_path / "moved").mkdir()
-    assert statuses(run(videos[0].rename(tmp_path / "moved" / "a.mp4"), tmp_path)) == ["skipped"]
+    assert statuses(extract_trouble(videos[0].rename(tmp_path / "moved" / "a.mp4"), tmp_path)) == ["skipped"]
     other = write_video(tmp_path / "a.mp4", gray_frames(7))
-    (refused,) = run(other, tmp_path)
+    (refused,) = extract_trouble(other, tmp_path)
     assert f"{other}: the outputs of this name belong to another video, {tmp_path / 'moved/a.mp4'}; " in refused.reason
 
 
@@ -205,7 +206,7 @@ def test_retry_failed_runs_only_failed_videos(videos: list[Path], tmp_path: Path
     nothing = command("extract", "trouble", "--retry-failed", "--output-path", out, "--device", "cpu")
     assert nothing.exit_code == 0 and "0 done, 0 skipped, 0 failed" in nothing.stderr
     broken.write_bytes(b"no video")
-    (refused,) = run(broken, tmp_path)
+    (refused,) = extract_trouble(broken, tmp_path)
     assert refused.status == "failed"
     again = command("extract", "trouble", "--retry-failed", "--output-path", out, "--device", "cpu")
     assert again.exit_code == 1 and str(broken) in again.stderr
@@ -286,7 +287,7 @@ def test_mismatched_claim_seconds_are_rejected(tmp_path: Path) -> None:
 def test_claimed_video_is_awaited_and_not_extracted_twice(
     videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run(videos[:1], tmp_path / "elsewhere")
+    extract_trouble(videos[:1], tmp_path / "elsewhere")
     out = tmp_path / "out"
     sidecar = out / FileSink(out, NUMPY).record("a", Provenance("trouble", {}, {}, {}))
     claim = ClaimManager(out, 60).claim([sidecar])
@@ -302,7 +303,7 @@ def test_claimed_video_is_awaited_and_not_extracted_twice(
     clock = types.SimpleNamespace(monotonic=time.monotonic, sleep=finish)
     # Only the scheduler gets this clock. The worker sleeps as usual.
     monkeypatch.setattr("video_features.runner.scheduler.time", clock)
-    outcomes = run(videos, tmp_path)
+    outcomes = extract_trouble(videos, tmp_path)
     assert [(Path(outcome.location).name, outcome.status) for outcome in outcomes] == [
         ("b.mp4", "done"),
         ("c.mp4", "done"),
@@ -314,12 +315,12 @@ def test_failure_in_a_concurrent_process_is_not_retried(videos: list[Path], tmp_
     broken = tmp_path / "in" / "broken.mp4"
     broken.write_bytes(b"no video")
     ours = extract([broken, videos[0]], "trouble", output=tmp_path / "out", device="cpu")
-    (theirs,) = run(broken, tmp_path)
+    (theirs,) = extract_trouble(broken, tmp_path)
     write_video(broken, gray_frames(4))
     failed, done = ours
     assert (failed.status, failed.reason, failed.error) == ("failed", theirs.reason, "MediaError")
     assert done.status == "done"
-    assert statuses(run(broken, tmp_path)) == ["done"], "the next run must try the video again"
+    assert statuses(extract_trouble(broken, tmp_path)) == ["done"], "the next run must try the video again"
     lines = [json.loads(line) for line in (tmp_path / "out" / "outcomes.jsonl").read_text().splitlines()]
     assert [line["status"] for line in lines] == ["failed", "done", "done"]
 
@@ -379,12 +380,12 @@ def test_status_of_a_streamed_list_counts_the_outputs_on_disk(
     out = tmp_path / "out"
     monkeypatch.setattr(RunSettings, "streams_list", True)  # as on Ray
     with pytest.raises(KeyboardInterrupt):
-        run(interrupted(), tmp_path)
+        extract_trouble(interrupted(), tmp_path)
     (out / "outcomes.jsonl").unlink(missing_ok=True)  # Ray's driver logs a bundle only when all of it is done
     assert count() == (2, 2, 0, False)
     printed = command("status", out).stdout
     assert "trouble: at least 2 videos" in printed and "? left: the total is unknown" in printed
-    assert statuses(run(videos, tmp_path)) == ["skipped", "skipped", "done"]
+    assert statuses(extract_trouble(videos, tmp_path)) == ["skipped", "skipped", "done"]
     assert count() == (3, 3, 0, True)
     (out / "trouble" / "a_trouble.npy").write_bytes(b"")
     assert count() == (3, 2, 1, True)
@@ -408,7 +409,7 @@ def test_status_lists_few_of_the_videos_in_progress(videos: list[Path], tmp_path
 def test_outputs_are_finished_even_if_their_videos_are_gone(videos: list[Path], tmp_path: Path, layout: str) -> None:
     settings = {"layout": layout, "input_root": tmp_path} if layout == "mirror" else {}
     missing = tmp_path / "missing.mp4"
-    assert statuses(run([*videos, missing], tmp_path, **settings)) == ["done", "done", "done", "failed"]
+    assert statuses(extract_trouble([*videos, missing], tmp_path, **settings)) == ["done", "done", "done", "failed"]
     videos[0].unlink()
     videos[1].rename(tmp_path / "elsewhere.mp4")
     (report,) = status(tmp_path / "out")
@@ -418,20 +419,20 @@ def test_outputs_are_finished_even_if_their_videos_are_gone(videos: list[Path], 
 
 def test_a_mistyped_file_counts_until_its_folder_is_extracted(videos: list[Path], tmp_path: Path) -> None:
     folder = videos[0].parent
-    run(folder, tmp_path)
-    run([folder / "typo.mp4", folder / "deeper" / "typo.mp4"], tmp_path)
-    run(videos[0], tmp_path)
+    extract_trouble(folder, tmp_path)
+    extract_trouble([folder / "typo.mp4", folder / "deeper" / "typo.mp4"], tmp_path)
+    extract_trouble(videos[0], tmp_path)
     assert status(tmp_path / "out")[0].failed == {"no such file": 2}
-    run(folder, tmp_path)
+    extract_trouble(folder, tmp_path)
     assert status(tmp_path / "out")[0].failed == {"no such file": 1}
-    run(folder, tmp_path, recursive=True)
+    extract_trouble(folder, tmp_path, recursive=True)
     (report,) = status(tmp_path / "out")
     assert (report.videos, report.done, report.failed) == (3, 3, {})
 
 
 def test_status_merges_runs_with_equal_settings_and_separates_features(videos: list[Path], tmp_path: Path) -> None:
-    run(videos[:2], tmp_path)
-    run(videos[2:], tmp_path)
+    extract_trouble(videos[:2], tmp_path)
+    extract_trouble(videos[2:], tmp_path)
     list(extract(videos[0], "colour", output=tmp_path / "out", device="cpu"))
     report = {state.feature: (state.videos, state.done) for state in status(tmp_path / "out")}
     assert report == {"trouble": (3, 3), "colour": (1, 1)}

@@ -15,6 +15,7 @@ from click.testing import CliRunner, Result
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.servers import Request, serving
+from support.running import run_cli
 from video_features import Video, extract, load, plan, status
 from video_features.cli.main import cli, main
 from video_features.errors import MediaError, one_line_message, redact_location, redact_urls
@@ -53,8 +54,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield url.replace("//", "//me:S3CR3T@")
 
 
-def run(output: Path, *args: str) -> Result:
-    return CliRunner().invoke(cli, ["extract", "timm", *args, *SETTINGS, "--output-path", str(output)])
+def run_timm(output: Path, *args: str) -> Result:
+    return run_cli("extract", "timm", *args, *SETTINGS, "--output-path", output)
 
 
 def check_no_secret(output: Path, result: Result, caplog: pytest.LogCaptureFixture) -> None:
@@ -73,7 +74,7 @@ def test_signature_appears_in_no_file_or_output(server: str, tmp_path: Path, cap
     names = ("good", "chunks", "text", "busy")
     urls = [f"{server}/{name}.mp4?{QUERY}#t=S3CR3T" for name in names]
     missing = "nowhere://me:S3CR3T@host/v.mp4?sig=S3CR3T"
-    first = run(output, *urls, missing)
+    first = run_timm(output, *urls, missing)
     check_no_secret(output, first, caplog)
     assert "2 done, 0 skipped, 3 failed" in first.stderr
     assert f"failed: timm: {host}/busy.mp4: the server returned 503 Service Unavailable, after 2 tries" in first.stderr
@@ -81,22 +82,22 @@ def test_signature_appears_in_no_file_or_output(server: str, tmp_path: Path, cap
     assert metadata["source"]["path"] == f"{host}/good.mp4"
 
     re_signed = [url.replace("S3CR3T%2F1", "S3CR3T%2F2") for url in urls]
-    again = run(output, *re_signed)
+    again = run_timm(output, *re_signed)
     check_no_secret(output, again, caplog)
     assert "0 done, 2 skipped, 2 failed" in again.stderr
-    retried = run(output, *re_signed, "--retry-failed")
+    retried = run_timm(output, *re_signed, "--retry-failed")
     check_no_secret(output, retried, caplog)
     assert "0 done, 0 skipped, 2 failed" in retried.stderr and "text.mp4: not a video or audio file" in retried.stderr
     for options in (["--dry-run"], ["--log-json"], ["--overwrite"], ["--layout", "mirror"]):
         root = ["--input-root", server] if "mirror" in options else []
-        check_no_secret(output, run(output, *re_signed, *options, *root), caplog)
+        check_no_secret(output, run_timm(output, *re_signed, *options, *root), caplog)
 
     (state,) = status(output)[-1:]
     assert (state.videos, state.done) == (5, 2) and not SECRET.search(str(state.as_json()))
     for options in ([], ["--json"]):
         check_no_secret(output, CliRunner().invoke(cli, ["status", str(output), *options]), caplog)
 
-    withheld = run(output, "--retry-failed")
+    withheld = run_timm(output, "--retry-failed")
     check_no_secret(output, withheld, caplog)
     reason = "the URL had a query or credentials, which are not stored; pass the full URL again"
     assert withheld.stderr.count(f"failed: timm: {host}/text.mp4: {reason}") == 1

@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 import pytest
 import yaml
-from click.testing import CliRunner
 
 from plugins import command, install
 from support.media.media_files import write_video
 from support.outputs.viewer_run import fetch, serving
+from support.running import check_line
 from video_features import (
     Features,
     Outcome,
@@ -29,7 +29,6 @@ from video_features import (
     plan,
     status,
 )
-from video_features.cli.main import cli
 from video_features.media.containers.file_track import FileTrack
 from video_features.model_info.model_catalog import WELL_KNOWN, Entry
 
@@ -49,12 +48,6 @@ def video(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     for name, model in {"ruby": RED, "navy": BLUE}.items():
         monkeypatch.setitem(WELL_KNOWN, name, Entry(name, "channel", model, "1", None, "mit"))
     return write_color(tmp_path / "a.mp4")
-
-
-def run(line: str, exit_code: int = 0) -> str:
-    result = CliRunner().invoke(cli, line.split())
-    assert result.exit_code == exit_code, result.output
-    return result.output
 
 
 def check(features: Features | None, model: str, num_steps: int) -> None:
@@ -99,10 +92,10 @@ def test_feature_beside_one_of_its_models(video: Path) -> None:
 
 def test_saved_config_repeats_the_run(video: Path) -> None:
     line = f"extract {RED},{GREEN},{BLUE} a.mp4 --{RED}.fps 1 --{GREEN}.fps 2 --{BLUE}.fps=3"
-    assert f"  {BLUE}: 6 frames" in run(f"{line} --dry-run")
-    assert f"a.mp4: {GREEN} (4, 1)" in run(line)
+    assert f"  {BLUE}: 6 frames" in check_line(f"{line} --dry-run")
+    assert f"a.mp4: {GREEN} (4, 1)" in check_line(line)
     (config,) = Path("output/configs").iterdir()
-    run(f"extract --config {config} a.mp4 -o again")
+    check_line(f"extract --config {config} a.mp4 -o again")
     for folder in ("output", "again"):
         for model, num_steps in zip(COLOR, (2, 4, 6), strict=True):
             check(load_features(folder, video="a", feature=model), model, num_steps)
@@ -124,13 +117,13 @@ def test_config_file_has_a_section_per_name(words: str, expected: dict[str, int]
     Path(GREEN).mkdir()  # a well-known name takes only a repository or a folder
     config = {"feature": ["ruby", "navy"], "ruby": {"model": GREEN, "fps": 1}, "navy": {"extraction-fps": 2}}
     Path("run.yaml").write_text(yaml.safe_dump(config))
-    run(f"extract {words} --config run.yaml a.mp4")
+    check_line(f"extract {words} --config run.yaml a.mp4")
     assert {features.model_name: len(features) for features in iter_features("output")} == expected
 
 
 def test_template_and_recipe_name_both_models(video: Path) -> None:
-    run(f"config ruby,{BLUE} -o run.yaml")
-    assert f"{BLUE} (50, 1)" in run("extract --config run.yaml a.mp4")
+    check_line(f"config ruby,{BLUE} -o run.yaml")
+    assert f"{BLUE} (50, 1)" in check_line("extract --config run.yaml a.mp4")
     Path("recipe.yaml").write_text(yaml.safe_dump({"feature": ["ruby", BLUE], "ruby": {"extraction_fps": 1}}))
     assert next(plan(video, recipe="recipe.yaml")).frames == {"ruby": 2, BLUE: NUM_FRAMES}
 
@@ -143,7 +136,7 @@ def test_single_model_keeps_the_released_keys(video: Path) -> None:
     np.testing.assert_array_equal(both.select("channel").embeddings, both.values["navy"])
     (config,) = Path("output/configs").glob("channel-colour-*.yaml")
     assert yaml.safe_load(config.read_text())["channel"]["model_name"] == BLUE
-    assert "2 skipped" in run(f"extract navy,colour --config {config} a.mp4")
+    assert "2 skipped" in check_line(f"extract navy,colour --config {config} a.mp4")
 
 
 def test_align_uses_the_given_names(video: Path) -> None:
@@ -176,13 +169,13 @@ def test_each_model_resumes_and_follows_a_moved_video(format: str, video: Path) 
 
 def test_failures_are_named_and_retried(video: Path) -> None:
     Path("b.mp4").write_bytes(b"no video")
-    assert "failed: ruby, navy: b.mp4" in run("extract ruby,navy a.mp4 b.mp4", exit_code=1)
-    assert f"navy ({BLUE}): 2 videos" in run("status output")
+    assert "failed: ruby, navy: b.mp4" in check_line("extract ruby,navy a.mp4 b.mp4", exit_code=1)
+    assert f"navy ({BLUE}): 2 videos" in check_line("status output")
     with serving(Path("output")) as address:
         good, bad = fetch(address, "api/run")[1]["videos"]
     assert good["titles"] == sorted(bad["failures"]) == [f"navy {BLUE}", f"ruby {RED}"]
     write_color(Path("b.mp4"), 25)
-    assert "2 done, 0 skipped" in run("extract ruby,navy --retry-failed")
+    assert "2 done, 0 skipped" in check_line("extract ruby,navy --retry-failed")
     assert [(one.feature, one.extractor_name, one.done) for one in status("output")] == [
         ("channel", "ruby", 2),
         ("channel", "navy", 2),

@@ -25,6 +25,7 @@ from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import portable
+from support.running import extract_colour
 from support.stress import changing_archive
 from support.stress.changing_archive import encode, to_content
 from video_features import (
@@ -118,10 +119,6 @@ def edit_in_place(path: Path, share: float) -> None:
         file.write(b"edited")
 
 
-def run(paths: Any = "v", **settings: Any) -> list[Outcome]:
-    return list(extract(paths, "colour", **{"output": "out", "device": "cpu", **settings}))
-
-
 def summarize(outcomes: list[Outcome]) -> list[tuple[str, str]]:
     return [(outcome.status, outcome.change) for outcome in outcomes]
 
@@ -155,13 +152,13 @@ def remove_fingerprints(folder: str = "out") -> None:
 
 def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: list[int]) -> None:
     write(v__a=1, v__b=2, v__c=3)
-    assert summarize(run(**destination)) == [("done", "new")] * 3
+    assert summarize(extract_colour(**destination)) == [("done", "new")] * 3
     Path("v").rename("w")
     Path("w/a.avi").rename("w/holiday.avi")
     os.utime("w/b.avi", (2e9, 2e9))
     shutil.copy("w/c.avi", "w/copy.avi")
     embedded.clear()
-    outcomes = run("w", **destination)
+    outcomes = extract_colour("w", **destination)
     assert summarize(outcomes) == [("skipped", "moved"), ("skipped", "moved"), ("done", "new"), ("done", "moved")]
     assert [to_content(outcome.features.embeddings[0]) for outcome in outcomes] == [2, 3, 3, 1]
     assert not embedded
@@ -171,15 +168,15 @@ def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: 
     for old_name in ("a", "a.avi", "v/a.avi"):
         assert to_content(load_features(folder, video=old_name).embeddings[0]) == 1
         assert open_index(folder).find(old_name).path == os.path.realpath("w/holiday.avi")
-    assert summarize(run("w", **destination)) == [("skipped", "")] * 4
+    assert summarize(extract_colour("w", **destination)) == [("skipped", "")] * 4
 
 
 def test_video_that_gets_its_first_stem_back_is_not_missing() -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     for old, new in (("a.avi", "b.avi"), ("b.avi", "a.mov")):
         Path("v", old).rename(Path("v", new))
-        run()
+        extract_colour()
     assert listed() == {"v/a.mov": 1}
 
 
@@ -187,16 +184,16 @@ def test_rows_of_a_table_get_the_new_path() -> None:
     import pyarrow.parquet
 
     write(v__a=1)
-    run(format="parquet")
+    extract_colour(format="parquet")
     Path("v").rename("w")
-    run("w", format="parquet")
+    extract_colour("w", format="parquet")
     (shard,) = Path("out/colour").glob("*.parquet")
     assert pyarrow.parquet.read_table(shard)["source"].to_pylist() == [os.path.realpath("w/a.avi")] * 2
 
 
 def test_identical_new_videos_are_embedded_once_and_keep_their_order(embedded: list[int]) -> None:
     write(v__a=1, v__b=1, v__c=2, v__d=1)
-    assert [outcome.features.name for outcome in run()] == ["a", "b", "c", "d"]
+    assert [outcome.features.name for outcome in extract_colour()] == ["a", "b", "c", "d"]
     assert sorted(embedded) == [1, 1, 2, 2]
     assert listed() == {"v/a.avi": 1, "v/b.avi": 1, "v/c.avi": 2, "v/d.avi": 1}
 
@@ -205,14 +202,14 @@ def test_identical_videos_that_are_deleted_after_extraction_keep_both_ids() -> N
     for number, name in enumerate(["first", "second"]):
         write_file(f"v/{name}.avi", encode(1))
         os.utime(f"v/{name}.avi", (number, number))
-        run()
+        extract_colour()
         Path(f"v/{name}.avi").unlink()
     assert [features.name for features in iter_features("out")] == ["first", "second"]
 
 
 def test_features_that_are_not_extracted_again_follow_a_rename(installed_families: None) -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     Path("v/a.avi").rename("v/b.avi")
     list(extract("v", "trouble", output="out", device="cpu", prune=True))
     (video,) = open_index("out").videos
@@ -223,7 +220,7 @@ def test_name_means_the_video_that_has_it_now(installed_families: None) -> None:
     write(v__a=1, v__b=2)
     list(extract("v", "colour,trouble", output="out", device="cpu"))
     write(v__a=2, v__b=1)
-    run(overwrite=True)
+    extract_colour(overwrite=True)
     for name in ("a", "v/a.avi"):
         assert [
             to_content(load_features("out", video=name, feature=one).embeddings[0]) for one in ("colour", "trouble")
@@ -232,26 +229,26 @@ def test_name_means_the_video_that_has_it_now(installed_families: None) -> None:
 
 def test_swapped_names_need_overwrite() -> None:
     write(v__a=1, v__b=2)
-    run()
+    extract_colour()
     write(v__a=2, v__b=1)
-    assert summarize(run()) == [("failed", "changed")] * 2
-    run(overwrite=True)
+    assert summarize(extract_colour()) == [("failed", "changed")] * 2
+    extract_colour(overwrite=True)
     assert listed() == {"v/a.avi": 2, "v/b.avi": 1}
 
 
 def test_damaged_output_is_not_copied(embedded: list[int]) -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     np.save("out/colour/a_colour.npy", np.zeros((2, 5), np.float32))
     shutil.copy("v/a.avi", "v/b.avi")
-    assert to_content(run("v/b.avi")[0].features.embeddings[0]) == 1
+    assert to_content(extract_colour("v/b.avi")[0].features.embeddings[0]) == 1
 
 
 def test_table_of_segments_is_not_carried_over_to_a_copy() -> None:
     write_large("v/a.avi")
     shutil.copy("v/a.avi", "v/b.avi")
     Path("parts.csv").write_text("path,start_seconds,end_seconds\nv/a.avi,0,0.2\nv/b.avi,0,0.4\n")
-    assert [len(outcome.features) for outcome in run(segments="parts.csv")] == [5, 10]
+    assert [len(outcome.features) for outcome in extract_colour(segments="parts.csv")] == [5, 10]
 
 
 def test_folder_of_frames_is_recognized(embedded: list[int]) -> None:
@@ -260,9 +257,9 @@ def test_folder_of_frames_is_recognized(embedded: list[int]) -> None:
     Path("frames").mkdir()
     for number in range(3):
         PIL.Image.new("RGB", (4, 4), changing_archive.get_color(number)).save(f"frames/{number}.bmp")
-    run("frames", source_fps=1)
+    extract_colour("frames", source_fps=1)
     shutil.copytree("frames", "copy", copy_function=shutil.copy)
-    assert run("copy", source_fps=1)[0].status == "done" and embedded == [0, 1, 2]
+    assert extract_colour("copy", source_fps=1)[0].status == "done" and embedded == [0, 1, 2]
 
 
 # Fingerprints
@@ -270,13 +267,13 @@ def test_folder_of_frames_is_recognized(embedded: list[int]) -> None:
 
 def test_fingerprint_is_the_sha256_of_the_file() -> None:
     path = write_large("v/a.avi")
-    assert run()[0].features.record["source"]["sha256"] == hashlib.sha256(path.read_bytes()).hexdigest()
+    assert extract_colour()[0].features.record["source"]["sha256"] == hashlib.sha256(path.read_bytes()).hexdigest()
 
 
 @pytest.mark.parametrize("moves", [False, True])
 def test_edit_of_the_same_size_is_never_accepted(moves: bool) -> None:
     path = write_large("v/a.avi")
-    run()
+    extract_colour()
     before = path.stat()
     edit_in_place(path, 0.3)  # in none of the sampled blocks
     if moves:
@@ -284,41 +281,41 @@ def test_edit_of_the_same_size_is_never_accepted(moves: bool) -> None:
         Path("v").rename("w")
     else:
         assert open_index("out").videos[0].is_changed and status("out")[0].done == 0
-    (outcome,) = run("w" if moves else "v")
+    (outcome,) = extract_colour("w" if moves else "v")
     assert outcome.status == "failed" and "overwrite=True" in outcome.reason
 
 
 def test_unchanged_video_is_not_read(bytes_read: list[int]) -> None:
     path = write_large("v/a.avi")
-    run()
+    extract_colour()
     assert path.stat().st_size in bytes_read
     bytes_read.clear()
-    assert run()[0].status == "skipped" and status("out")[0].done == 1 and not bytes_read
+    assert extract_colour()[0].status == "skipped" and status("out")[0].done == 1 and not bytes_read
 
 
 def test_short_range_does_not_read_the_whole_file(bytes_read: list[int], embedded: list[int]) -> None:
     path = write_large("v/a.avi")
-    run(Video(path, 0, 0.2))
+    extract_colour(Video(path, 0, 0.2))
     embedded.clear()
     Path("v").rename("w")
-    assert summarize(run(Video("w/a.avi", 0, 0.2))) == [("skipped", "moved")] and not embedded
+    assert summarize(extract_colour(Video("w/a.avi", 0, 0.2))) == [("skipped", "moved")] and not embedded
     os.utime("w/a.avi", (2e9, 2e9))
-    assert "may have changed" in run(Video("w/a.avi", 0, 0.2))[0].reason
+    assert "may have changed" in extract_colour(Video("w/a.avi", 0, 0.2))[0].reason
     assert sum(bytes_read) < Path("w/a.avi").stat().st_size / 4
 
 
 def test_legacy_outputs_get_a_fingerprint_without_being_rewritten(embedded: list[int]) -> None:
     write(v__a=1, v__b=2)
-    run()
+    extract_colour()
     remove_fingerprints()
     sidecar = Path("out/colour/a_colour.json").read_bytes()
     embedded.clear()
-    assert summarize(run()) == [("skipped", "")] * 2
+    assert summarize(extract_colour()) == [("skipped", "")] * 2
     Path("v/b.avi").rename("v/c.avi")
-    assert summarize(run()) == [("skipped", ""), ("done", "moved")]
+    assert summarize(extract_colour()) == [("skipped", ""), ("done", "moved")]
     assert Path("out/colour/a_colour.json").read_bytes() == sidecar
     os.utime("v/a.avi", (2e9, 2e9))
-    assert run()[0].status == "skipped" and not embedded
+    assert extract_colour()[0].status == "skipped" and not embedded
     assert listed() == {"v/a.avi": 1, "v/c.avi": 2}
 
 
@@ -326,10 +323,10 @@ def test_legacy_outputs_with_equal_size_and_time_are_not_guessed() -> None:
     write(v__a=1, w__c=3)
     for path in Path().glob("?/*.avi"):
         os.utime(path, (1e9, 1e9))  # as from one archive
-    run()
+    extract_colour()
     remove_fingerprints()
     shutil.rmtree("v")
-    assert to_content(run("w")[0].features.embeddings[0]) == 3
+    assert to_content(extract_colour("w")[0].features.embeddings[0]) == 3
 
 
 def write_trials(*paths: str) -> None:
@@ -345,19 +342,19 @@ def write_trials(*paths: str) -> None:
 @pytest.mark.parametrize("deletes_first", [False, True])
 def test_equal_samples_are_no_proof_for_a_copy(deletes_first: bool) -> None:
     write_trials("v/a.avi", "v/b.avi")
-    run(Video("v/a.avi", 0.48, 0.52))
+    extract_colour(Video("v/a.avi", 0.48, 0.52))
     if deletes_first:
         Path("v/a.avi").unlink()
-    (outcome,) = run(Video("v/b.avi", 0.48, 0.52))
+    (outcome,) = extract_colour(Video("v/b.avi", 0.48, 0.52))
     assert to_content(outcome.features.embeddings[0]) == 1 and len(open_index("out").videos) == 2
 
 
 def test_equal_samples_are_no_proof_for_a_move_while_the_original_exists() -> None:
     write_trials("day1/a.avi", "day2/a.avi")
-    run(Video("day1/a.avi", 0.48, 0.52))
-    assert "belong to another video" in run(Video("day2/a.avi", 0.48, 0.52))[0].reason
+    extract_colour(Video("day1/a.avi", 0.48, 0.52))
+    assert "belong to another video" in extract_colour(Video("day2/a.avi", 0.48, 0.52))[0].reason
     shutil.copytree("day1", "scratch")
-    assert summarize(run(Video("scratch/a.avi", 0.48, 0.52))) == [("skipped", "moved")]
+    assert summarize(extract_colour(Video("scratch/a.avi", 0.48, 0.52))) == [("skipped", "moved")]
 
 
 # Changes during a run, other runs and other users
@@ -388,7 +385,7 @@ def test_metadata_names_the_file_that_was_decoded(step: str, monkeypatch: pytest
         return original(task, *arguments)
 
     monkeypatch.setattr(Task, step, swap_first)
-    (outcome,) = run("v/a.avi")
+    (outcome,) = extract_colour("v/a.avi")
     if step == "identify_again":  # while it was queued
         assert to_content(outcome.features.embeddings[0]) == 2
     else:
@@ -398,11 +395,11 @@ def test_metadata_names_the_file_that_was_decoded(step: str, monkeypatch: pytest
 
 def test_features_that_were_listed_are_not_paired_with_other_arrays(destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2)
-    run(**destination)
+    extract_colour(**destination)
     index = open_index(destination["output"])
-    skipped = run(**destination)[0].features
+    skipped = extract_colour(**destination)[0].features
     write(v__a=3)
-    run(**destination, overwrite=True)
+    extract_colour(**destination, overwrite=True)
     for load in (lambda: index.load("a"), lambda: skipped):
         with pytest.raises(OutputError, match="another run has replaced these features"):
             load().embeddings  # noqa: B018
@@ -411,28 +408,28 @@ def test_features_that_were_listed_are_not_paired_with_other_arrays(destination:
 
 def test_features_that_were_listed_still_load_after_a_move(destination: dict[str, str]) -> None:
     write(v__a=1)
-    run(**destination)
+    extract_colour(**destination)
     index = open_index(destination["output"])
     Path("v").rename("w")
-    run("w", **destination)
+    extract_colour("w", **destination)
     assert to_content(index.load("a").embeddings[0]) == 1
 
 
 def test_no_copy_is_taken_from_a_shard_that_another_run_replaced() -> None:
     write(v__a=1, v__b=2, w__copy_a=1, w__copy_b=2)
     for path in ("v/a.avi", "v/b.avi"):
-        run(path, format="parquet")
+        extract_colour(path, format="parquet")
     copies = extract("w", "colour", output="out", format="parquet", device="cpu")
     next(copies)
     write(v__b=3)
-    run("v/b.avi", format="parquet", overwrite=True)
+    extract_colour("v/b.avi", format="parquet", overwrite=True)
     assert [to_content(outcome.features.embeddings[0]) for outcome in copies] == [2]
     assert_values_match_digests()
 
 
 def test_loading_warns_once_if_the_path_has_other_content(caplog: pytest.LogCaptureFixture) -> None:
     write(v__a=1, v__b=2)
-    run()
+    extract_colour()
     write(v__a=3, v__b=4)
     for _ in range(2):
         load_features("out", video="v/a.avi")
@@ -444,18 +441,18 @@ def test_loading_warns_once_if_the_path_has_other_content(caplog: pytest.LogCapt
 @pytest.mark.parametrize("has_namesake", [False, True])
 def test_overwriting_one_changed_video_replaces_its_own_outputs(has_namesake: bool) -> None:
     write(v__2024__a=2, **({"v__a": 1} if has_namesake else {"v__b": 1}))
-    run(recursive=True)
+    extract_colour(recursive=True)
     write(v__2024__a=3)
-    assert [outcome.features.name for outcome in run("v/2024/a.avi", overwrite=True)] == ["2024/a"]
+    assert [outcome.features.name for outcome in extract_colour("v/2024/a.avi", overwrite=True)] == ["2024/a"]
     assert sorted(listed().values()) == [1, 3] and len(list(iter_features("out"))) == 2
 
 
 def test_concurrent_runs_do_not_choose_the_same_name() -> None:
     write(site1__a=1, site1__z=2, site2__z=3)
-    run("site1/a.avi")
+    extract_colour("site1/a.avi")
     first = extract("site1", "colour", output="out", device="cpu", recursive=True, overwrite=True)
     next(first)
-    run("site2", recursive=True, overwrite=True)
+    extract_colour("site2", recursive=True, overwrite=True)
     assert [outcome.features.name for outcome in first] == ["z.avi"]
     assert listed() == {"site1/a.avi": 1, "site1/z.avi": 2, "site2/z.avi": 3}
 
@@ -465,20 +462,20 @@ def test_concurrent_runs_do_not_choose_the_same_name() -> None:
 def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: list[int]) -> None:
     write(v__a=1)
     format = "parquet" if file == ".parquet" else "numpy"
-    run(format=format)
+    extract_colour(format=format)
     embedded.clear()
     with pytest.MonkeyPatch.context() as patch, suppress(OutputError):
         fail_to_read(patch, file, number)
-        (outcome,) = run(format=format, overwrite=True)
+        (outcome,) = extract_colour(format=format, overwrite=True)
         assert (outcome.status, outcome.fault) == ("failed", "storage") and os.strerror(number) in outcome.reason
     assert not embedded and listed() == {"v/a.avi": 1}
 
 
 def test_unreadable_video_is_neither_changed_nor_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     write(v__a=1, v__b=2)
-    run()
+    extract_colour()
     fail_to_read(monkeypatch, "v/a.avi", errno.EIO)
-    assert run(prune=True)[0].fault == "storage"
+    assert extract_colour(prune=True)[0].fault == "storage"
     video = open_index("out").videos[0]
     assert video.name == "a" and not video.is_missing and not video.is_changed
 
@@ -488,7 +485,7 @@ def test_forbidden_part_of_an_output_folder_is_a_warning(
     forbidden: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(v__theirs__a=1, v__b=2)
-    run(recursive=True)
+    extract_colour(recursive=True)
     Path("out/lost+found").mkdir()
     fail_to_read(monkeypatch, forbidden, errno.EACCES)
     assert listed()["v/b.avi"] == 2 and "skipping the outputs there that cannot be read" in caplog.text
@@ -497,13 +494,13 @@ def test_forbidden_part_of_an_output_folder_is_a_warning(
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_finished_run_can_be_repeated_on_a_read_only_folder(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     write(v__a=1, v__b=2)
-    run(format=format)
+    extract_colour(format=format)
     Path("v").rename("w")
     make_read_only(monkeypatch, Path("out"))
-    assert summarize(run("w", format=format)) == [("skipped", "moved")] * 2
+    assert summarize(extract_colour("w", format=format)) == [("skipped", "moved")] * 2
     write(w__c=3)
     with pytest.raises(OutputError, match=r"cannot be written \(Read-only file system"):
-        run("w", format=format)
+        extract_colour("w", format=format)
 
 
 # Videos and outputs that move together
@@ -512,7 +509,7 @@ def test_finished_run_can_be_repeated_on_a_read_only_folder(format: str, monkeyp
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_copied_project_uses_its_own_videos(format: str) -> None:
     write(old__v__day1__a=1)
-    run("old/v", output="old/out", format=format, recursive=True)
+    extract_colour("old/v", output="old/out", format=format, recursive=True)
     shutil.copytree("old", "new", copy_function=shutil.copy)  # with new modification times
     assert listed("new/out") == listed("new/out/colour") == {"new/v/day1/a.avi": 1}
     assert not open_index("new/out").videos[0].is_changed
@@ -522,7 +519,7 @@ def test_copied_project_uses_its_own_videos(format: str) -> None:
 @pytest.mark.parametrize("is_legacy", [False, True])
 def test_outputs_from_windows_find_their_videos(is_legacy: bool) -> None:
     write(v__day1__a=1)
-    run(recursive=True)
+    extract_colour(recursive=True)
     if is_legacy:
         remove_fingerprints()
     sidecar = Path("out/colour/day1/a_colour.json")
@@ -533,7 +530,7 @@ def test_outputs_from_windows_find_their_videos(is_legacy: bool) -> None:
 
 def test_other_file_beside_moved_outputs_is_not_the_video() -> None:
     write(old__v__a=1, new__v__a=2)
-    run("old/v", output="old/out")
+    extract_colour("old/v", output="old/out")
     Path("old/out").rename("new/out")
     assert listed("new/out") == {"old/v/a.avi": 1}
     shutil.rmtree("old")
@@ -572,28 +569,28 @@ def test_every_video_in_a_tree_gets_its_own_outputs() -> None:
 
 def test_recursive_names_stay_when_videos_are_added() -> None:
     write_file("v/day/a.mov", encode(1))
-    run(recursive=True)
+    extract_colour(recursive=True)
     write(v__day__a=2, w__day__a=3)
-    assert [outcome.features.name for outcome in run(recursive=True)] == ["day/a.avi", "day/a"]
-    assert summarize(run("v/day", recursive=True)) == [("skipped", "")] * 2
-    assert summarize(run("w", recursive=True)) == [("done", "new")]
+    assert [outcome.features.name for outcome in extract_colour(recursive=True)] == ["day/a.avi", "day/a"]
+    assert summarize(extract_colour("v/day", recursive=True)) == [("skipped", "")] * 2
+    assert summarize(extract_colour("w", recursive=True)) == [("done", "new")]
     assert listed() == {"v/day/a.avi": 2, "v/day/a.mov": 1, "w/day/a.avi": 3}
 
 
 def test_path_means_the_video_that_is_there_now() -> None:
     write(v__a=1)
-    run(recursive=True)
+    extract_colour(recursive=True)
     Path("v/a.avi").rename("v/b.avi")
-    run(recursive=True)
+    extract_colour(recursive=True)
     write(v__a=2)
-    assert summarize(run(recursive=True)) == [("done", "new"), ("skipped", "")]
+    assert summarize(extract_colour(recursive=True)) == [("done", "new"), ("skipped", "")]
     assert [to_content(load_features("out", video=name).embeddings[0]) for name in ("v/a.avi", "a")] == [2, 1]
 
 
 def test_recursive_run_in_object_storage() -> None:
     memory = fsspec.filesystem("memory")
     memory.pipe({"/tree/a.avi": encode(1), "/tree/x/a.avi": encode(2), "/tree/x/notes.txt": b""})
-    names = [outcome.features.name for outcome in run("memory:///tree", recursive=True)]
+    names = [outcome.features.name for outcome in extract_colour("memory:///tree", recursive=True)]
     memory.rm("/tree", recursive=True)
     assert names == ["a", "x/a"]
 
@@ -603,17 +600,17 @@ def test_recursive_run_in_object_storage() -> None:
 
 def test_prune_removes_gone_videos_and_former_names(destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2, v__c=3, v__sub__d=4, other__e=5)
-    run(["v", "v/sub", "other"], **destination)
+    extract_colour(["v", "v/sub", "other"], **destination)
     Path("v/a.avi").rename("v/z.avi")
     for path in ("v/b.avi", "v/sub/d.avi", "other/e.avi"):
         Path(path).unlink()
     folder = destination["output"]
-    run(**destination)
+    extract_colour(**destination)
     assert len(listed(folder)) == 5 and load_features(folder, video="a").name == "a"
-    run(**destination, prune=True)
+    extract_colour(**destination, prune=True)
     assert listed(folder) == {"v/c.avi": 3, "v/z.avi": 1, "v/sub/d.avi": 4, "other/e.avi": 5}
     assert not open_index(folder).find("z").former_outputs
-    run(**destination, prune=True, recursive=True)
+    extract_colour(**destination, prune=True, recursive=True)
     assert sorted(listed(folder)) == ["other/e.avi", "v/c.avi", "v/z.avi"]
     (report,) = status(folder)
     assert (report.videos, report.done, report.failed) == (3, 3, {})
@@ -624,51 +621,51 @@ def test_prune_can_empty_a_lance_dataset(installed_families: None) -> None:
     import lance
 
     write(v__a=1)
-    run(format="lance")
+    extract_colour(format="lance")
     Path("v/a.avi").unlink()
     write(v__b=2)
     list(extract("v", "trouble", output="out", device="cpu", prune=True))
-    run(format="lance")
+    extract_colour(format="lance")
     assert lance.dataset("out/colour/colour.lance").to_table()["video"].to_pylist() == ["b", "b"]
 
 
 def test_prune_follows_a_project_that_has_moved() -> None:
     write(old__v__a=1, old__v__b=2)
-    run("old/v", output="old/out")
+    extract_colour("old/v", output="old/out")
     Path("old").rename("new")
     Path("new/v/b.avi").unlink()
-    run("new/v", output="new/out", prune=True)
+    extract_colour("new/v", output="new/out", prune=True)
     assert listed("new/out") == {"new/v/a.avi": 1}
 
 
 def test_prune_follows_a_folder_that_was_copied_and_deleted(embedded: list[int]) -> None:
     write(v__x__a=1, v__b=2, v__c=3)
-    run(recursive=True)
+    extract_colour(recursive=True)
     shutil.copytree("v", "w")
     Path("w/c.avi").unlink()
     embedded.clear()
-    assert summarize(run("w", recursive=True, prune=True)) == [("skipped", "moved")] * 2
+    assert summarize(extract_colour("w", recursive=True, prune=True)) == [("skipped", "moved")] * 2
     assert listed() == {"w/x/a.avi": 1, "w/b.avi": 2, "v/c.avi": 3}
     shutil.rmtree("v")
-    run("w", recursive=True, prune=True)
+    extract_colour("w", recursive=True, prune=True)
     assert listed() == {"w/x/a.avi": 1, "w/b.avi": 2} and not embedded
 
 
 def test_prune_keeps_an_unmounted_disk_from_which_one_video_was_taken() -> None:
     write(disk__a=1, disk__b=2, v__c=3)
-    run(["disk", "v"])
+    extract_colour(["disk", "v"])
     Path("disk/a.avi").rename("v/a.avi")
     Path("disk").rename("unmounted")
-    run(prune=True)
+    extract_colour(prune=True)
     assert listed() == {"v/a.avi": 1, "disk/b.avi": 2, "v/c.avi": 3}
 
 
 def test_time_ranges_and_other_formats_follow_a_rename_and_survive_pruning() -> None:
     write(v__a=1)
-    run([Video("v/a.avi", 0, 0.04, "first"), Video("v/a.avi", 0.04, 0.08, "second"), "v/a.avi"])
-    run(format="parquet")
+    extract_colour([Video("v/a.avi", 0, 0.04, "first"), Video("v/a.avi", 0.04, 0.08, "second"), "v/a.avi"])
+    extract_colour(format="parquet")
     Path("v/a.avi").rename("v/b.avi")
-    run(prune=True)
+    extract_colour(prune=True)
     assert sorted(features.name for features in iter_features("out")) == ["a", "b", "first", "second"]
     assert {(video.path, video.is_missing) for video in open_index("out").videos} == {
         (os.path.realpath("v/b.avi"), False)
@@ -681,10 +678,10 @@ def test_prune_keeps_what_the_run_cannot_judge(installed_families: None) -> None
     write_file("v/c.mov", encode(3))
     list(extract("v", "colour,trouble", output="out", device="cpu"))
     shutil.copy("v/a.avi", "v/copy.avi")
-    run()
+    extract_colour()
     Path("v/a.avi").unlink()
     Path("v/c.mov").rename("v/d.mov")
-    run(prune=True, pattern="*.avi")
+    extract_colour(prune=True, pattern="*.avi")
     names = {(features.name, features.feature) for features in iter_features("out")}
     assert ("a", "colour") not in names and {("a", "trouble"), ("c", "colour")} <= names
 
@@ -693,29 +690,29 @@ def test_prune_keeps_what_the_run_cannot_judge(installed_families: None) -> None
 @pytest.mark.parametrize("recursive", [False, True])
 def test_prune_refuses_an_unmounted_disk(state: str, recursive: bool) -> None:
     write(v__a=1, w__b=2)
-    run(["v", "w"])
+    extract_colour(["v", "w"])
     shutil.rmtree("v")
     if state != "missing":
         Path("v").mkdir()
     if state == "only system files":
         write_file("v/.DS_Store", b"x")
     with pytest.raises(SettingsError, match=r"v: (no such folder|has no videos)"):
-        run(["v", "w"], prune=True, recursive=recursive)
+        extract_colour(["v", "w"], prune=True, recursive=recursive)
     assert len(listed()) == 2
 
 
 def test_prune_keeps_the_outputs_of_a_renamed_video_that_failed() -> None:
     write(v__a=1, v__b=2)
-    run()
+    extract_colour()
     Path("v/a.avi").replace("v/b.avi")
-    assert summarize(run(prune=True)) == [("failed", "changed")]
+    assert summarize(extract_colour(prune=True)) == [("failed", "changed")]
     assert to_content(load_features("out", video="a").embeddings[0]) == 1
 
 
 @pytest.mark.parametrize("change", ["unmount", "rename"])
 def test_prune_looks_at_the_folder_as_it_is_after_the_extraction(change: str, destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2)
-    run(**destination)
+    extract_colour(**destination)
     outcomes = extract("v", "colour", device="cpu", prune=True, **destination)
     next(outcomes)
     if change == "unmount":
@@ -734,40 +731,40 @@ def test_prune_takes_an_empty_subfolder_for_a_disk_if_it_held_many_videos(
     on_disk: int, others: int, is_kept: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(**{f"v__disk__day1__{k}": 1 for k in range(on_disk)}, **{f"v__{k}": 2 for k in range(others)})
-    run(recursive=True)
+    extract_colour(recursive=True)
     shutil.rmtree("v/disk/day1")
-    run(recursive=True, prune=True)
+    extract_colour(recursive=True, prune=True)
     assert len(listed()) == others + on_disk * is_kept and ("remove the folder" in caplog.text) == is_kept
     Path("v/disk").rmdir()
-    run(recursive=True, prune=True)
+    extract_colour(recursive=True, prune=True)
     assert len(listed()) == others
 
 
 def test_prune_stays_inside_the_pattern() -> None:
     write(v__cam1__a=1, v__cam1__b=2, v__cam2__c=3)
-    run(pattern="**/*.avi")
+    extract_colour(pattern="**/*.avi")
     Path("v/cam1/b.avi").unlink()
     Path("v/cam2/c.avi").unlink()
-    run(pattern="cam1/**/*.avi", prune=True)
+    extract_colour(pattern="cam1/**/*.avi", prune=True)
     assert sorted(listed()) == ["v/cam1/a.avi", "v/cam2/c.avi"]
 
 
 def test_outputs_return_to_the_original_when_its_copy_is_deleted() -> None:
     write(archive__a=1, archive__b=2)
-    run("archive")
+    extract_colour("archive")
     shutil.copytree("archive", "scratch")
-    run("scratch")
+    extract_colour("scratch")
     Path("scratch/a.avi").unlink()
-    run("scratch", prune=True)
+    extract_colour("scratch", prune=True)
     assert listed() == {"archive/a.avi": 1, "scratch/b.avi": 2}
 
 
 def test_prune_keeps_the_time_ranges_of_a_video_that_was_renamed_out_of_sight() -> None:
     write(v__a=1, v__b=2)
-    run(Video("v/a.avi", 0, 0.04, "goal"))
+    extract_colour(Video("v/a.avi", 0, 0.04, "goal"))
     Path("v/sub").mkdir()
     Path("v/a.avi").rename("v/sub/match.mov")
-    run(prune=True)
+    extract_colour(prune=True)
     assert to_content(load_features("out", video="goal").embeddings[0]) == 1
 
 
@@ -775,11 +772,11 @@ def test_prune_keeps_the_time_ranges_of_a_video_that_was_renamed_out_of_sight() 
 def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(monkeypatch, labels=list("rgbhw"), build_model=lambda _: WithHead(Identity(), Identity()))
     write(v__a=1)
-    run(format=format, show_pred=True)
+    extract_colour(format=format, show_pred=True)
     Path("v/a.avi").rename("v/b.avi")
-    run(format=format, prune=True)
+    extract_colour(format=format, prune=True)
     assert load_features("out", video="a").predictions
-    run(format=format, prune=True, show_pred=True)
+    extract_colour(format=format, prune=True, show_pred=True)
     assert load_features("out", video="b").predictions and not open_index("out").former_outputs
 
 
@@ -787,11 +784,11 @@ def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkey
 def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
     """Windows could not remove it until the next garbage collection."""
     write(v__a=1)
-    run(format="parquet")
+    extract_colour(format="parquet")
     Path("v/a.avi").rename("v/b.avi")
     gc.disable()
     try:
-        run(format="parquet", prune=True)
+        extract_colour(format="parquet", prune=True)
         assert to_content(load_features("out", video="b").embeddings[0]) == 1
         open_files = list_open_files()
     finally:
@@ -805,7 +802,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
     format: str, setting: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(v__a=1, v__b=2)
-    run(format=format)
+    extract_colour(format=format)
     [shard] = Path("out/colour").glob("colour-00000-*")
     index = open_index("out")
     assert to_content(index.load(index.videos[0]).embeddings[0]) == 1
@@ -821,7 +818,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
 
     if sys.platform == "linux":
         monkeypatch.setattr(Path, "unlink", unlink_like_windows)
-    run(format=format, **{setting: True})
+    extract_colour(format=format, **{setting: True})
     assert not shard.exists()
     assert to_content(index.load(index.videos[1]).embeddings[0]) == 2
 
@@ -830,7 +827,7 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
 @pytest.mark.parametrize("format", ["parquet", "hdf5", "lance"])
 def test_a_shard_that_is_replaced_during_a_read_is_not_damaged(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
     write(v__a=1, v__b=2)
-    run(format=format)
+    extract_colour(format=format)
     index = open_index("out")
     [_, video] = index.videos
     Path("v/a.avi").unlink()
@@ -839,7 +836,7 @@ def test_a_shard_that_is_replaced_during_a_read_is_not_damaged(format: str, monk
     def open_and_prune(*arguments: Any) -> Any:
         monkeypatch.setattr(dataset, "open_shard", open_shard)
         reader = open_shard(*arguments)
-        run(format=format, prune=True)
+        extract_colour(format=format, prune=True)
         return reader
 
     monkeypatch.setattr(dataset, "open_shard", open_and_prune)
@@ -853,9 +850,9 @@ def test_prune_fails_if_an_output_cannot_be_removed(
 ) -> None:
     write(v__a=1)
     if not shares_a_shard:
-        run(format=format)
+        extract_colour(format=format)
     write(v__b=2)
-    run(format=format)
+    extract_colour(format=format)
     Path("v/a.avi").unlink()
     unlink = Path.unlink
 
@@ -866,31 +863,31 @@ def test_prune_fails_if_an_output_cannot_be_removed(
 
     with monkeypatch.context() as patch, pytest.raises(WriteError, match="cannot be removed"):
         patch.setattr(Path, "unlink", unlink_unless_open)
-        run(format=format, prune=True)
-    run(format=format, prune=True)
+        extract_colour(format=format, prune=True)
+    extract_colour(format=format, prune=True)
     assert listed() == {"v/b.avi": 2}
     assert len(list(Path("out").rglob("*.parquet"))) == (1 if format == "parquet" else 0)
 
 
 def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     Path("v/a.avi").rename("v/b.avi")
-    run()
+    extract_colour()
     np.save("out/colour/b_colour.npy", np.zeros((2, 5), np.float32))
-    run(prune=True)
+    extract_colour(prune=True)
     assert Path("out/colour/a_colour.npy").exists()
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
 def test_prune_with_a_subfolder_that_cannot_be_listed(number: int) -> None:
     write(v__a=1, v__b=2, v__sub__c=3)
-    run(recursive=True)
+    extract_colour(recursive=True)
     Path("v/b.avi").unlink()
     Path("v/sub/c.avi").unlink()
     with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, "v/sub", number)
-        run(recursive=True, prune=True)
+        extract_colour(recursive=True, prune=True)
     assert sorted(features.name for features in iter_features("out")) == ["a", "b", "sub/c"]
 
 
@@ -899,7 +896,7 @@ def test_prune_with_a_subfolder_that_cannot_be_listed(number: int) -> None:
 
 def test_dry_run_prints_each_action_with_its_reason() -> None:
     write(v__a=1, v__b=2, v__c=3)
-    run()
+    extract_colour()
     shutil.copy("v/a.avi", "v/copy.avi")
     os.utime("v/b.avi", (2e9, 2e9))
     Path("out/colour/c_colour.npy").unlink()
@@ -916,7 +913,7 @@ def test_dry_run_prints_each_action_with_its_reason() -> None:
 
 def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
     write(v__a=1, v__b=2, v__c=3, v__d=4, v__e=5)
-    run()
+    extract_colour()
     Path("v/a.avi").rename("v/z.avi")
     Path("v/b.avi").unlink()
     write(v__c=6, v__f=7)
@@ -941,7 +938,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
 
     write(v__a=1, v__b=2)
     write_file("v/broken.avi", b"no video")
-    run(fps=25)
+    extract_colour(fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
     assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in portable(refused.output)
@@ -950,23 +947,23 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
 
 def test_renamed_video_is_refused_for_other_settings_too() -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     Path("v/a.avi").rename("v/b.avi")
-    assert "fps was not set and is 5" in run(fps=5)[0].reason
-    assert summarize(run()) == [("done", "moved")]
+    assert "fps was not set and is 5" in extract_colour(fps=5)[0].reason
+    assert summarize(extract_colour()) == [("done", "moved")]
 
 
 def test_table_warns_about_a_replaced_video(caplog: pytest.LogCaptureFixture) -> None:
     write(v__a=1)
-    run()
+    extract_colour()
     write(v__a=2)
     assert command("table out").exit_code == 0 and "a.avi: changed since extraction" in caplog.text
 
 
 def test_folder_that_was_refused_does_not_stay_failed() -> None:
     write(v__day1__a=1)
-    assert "recursive=True" in run()[0].reason
-    run(recursive=True)
+    assert "recursive=True" in extract_colour()[0].reason
+    extract_colour(recursive=True)
     assert [(report.videos, report.done) for report in status("out")] == [(1, 1)]
     assert [video.failures for video in FolderContents("out").videos.values()] == [{}]
 

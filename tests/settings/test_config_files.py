@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 import yaml
-from click.testing import CliRunner, Result
+from click.testing import Result
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.s3_server import objects, s3
+from support.running import run_cli
 from video_features import extract
 from video_features.cli import reference
-from video_features.cli.main import cli
 from video_features.cli.runs import config
 from video_features.cli.runs.extract import CLI_DEFAULTS
 from video_features.errors import SettingsError
@@ -35,10 +35,6 @@ __all__ = ["s3"]
 NEED_MODEL = {name for name in registry.names() if get_model_name(registry.family(name).Settings) == ""}
 
 
-def run(*arguments: Any) -> Result:
-    return CliRunner().invoke(cli, list(map(str, arguments)))
-
-
 def written(path: Path, text: str) -> Path:
     path.write_text(text, encoding="utf-8")
     return path
@@ -46,7 +42,7 @@ def written(path: Path, text: str) -> Path:
 
 @pytest.mark.parametrize("features", [*registry.names(), "clip,r21d"])
 def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: Path) -> None:
-    file = written(tmp_path / "run.yaml", run("config", features).stdout)
+    file = written(tmp_path / "run.yaml", run_cli("config", features).stdout)
     needs_model = features in NEED_MODEL
     assert set(config.load_config_file(str(file)).settings) <= (
         {f"{features}.model_name", "model_name"} if needs_model else set()
@@ -68,15 +64,15 @@ def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: 
 
 def test_a_template_is_written_once(tmp_path: Path) -> None:
     file = tmp_path / "run.yaml"
-    first = run("config", "r21d", "--output", file)
+    first = run_cli("config", "r21d", "--output", file)
     assert (
         first.exit_code == 0
         and "extract --config" in first.stderr
         and file.read_text(encoding="utf-8").startswith("# video-features config")
     )
-    again = run("config", "r21d", "--output", file)
+    again = run_cli("config", "r21d", "--output", file)
     assert again.exit_code != 0 and f"{file}: already exists; remove it, or give another --output" in again.stderr
-    assert "unknown feature 'r21': did you mean r21d?" in run("config", "r21").stderr
+    assert "unknown feature 'r21': did you mean r21d?" in run_cli("config", "r21").stderr
 
 
 MODEL_FILE = """
@@ -93,7 +89,7 @@ class Mine(VideoModel):
 
 def follow_suggestion(message):
     (command,) = re.findall(r"see `(.*)`", str(message))
-    return run(*shlex.split(command)[1:]).stdout
+    return run_cli(*shlex.split(command)[1:]).stdout
 
 
 @pytest.mark.parametrize("features", ["r21d", "siglip", "my model.py", "my model.py:Mine", "my model.py,r21d"])
@@ -104,8 +100,8 @@ def test_unknown_setting_suggests_a_command_that_works(features, tmp_path, monke
     with pytest.raises(SettingsError) as error:
         extract("a.mp4", features, zzzzz=1)
     assert "#device:" in follow_suggestion(error.value)
-    assert "#device:" in follow_suggestion(run("extract", features, "a.mp4", "--config", "run.yaml").stderr)
-    assert "--device" in follow_suggestion(run("extract", features, "a.mp4", "--zzzzz", 1).stderr)
+    assert "#device:" in follow_suggestion(run_cli("extract", features, "a.mp4", "--config", "run.yaml").stderr)
+    assert "--device" in follow_suggestion(run_cli("extract", features, "a.mp4", "--zzzzz", 1).stderr)
     with pytest.raises(SettingsError) as error:
         reference.dotlist_to_request(reference.parse_dotlist([f"feature_type={features.split(',')[0]}", "zzzzz=1"]))
     assert "#device:" in follow_suggestion(error.value)
@@ -171,9 +167,9 @@ def test_the_command_line_wins_over_the_file(tmp_path: Path) -> None:
     ],
 )
 def test_mistakes_in_a_file_are_explained(text: str, message: str, tmp_path: Path) -> None:
-    found = run("extract", "--config", written(tmp_path / "run.yaml", text), tmp_path / "a.mp4")
+    found = run_cli("extract", "--config", written(tmp_path / "run.yaml", text), tmp_path / "a.mp4")
     assert found.exit_code == 2 and message in " ".join(found.stderr.split()) and "secret" not in found.stderr
-    missing = run("extract", f"--config={tmp_path / 'none.yaml'}", "a.mp4")
+    missing = run_cli("extract", f"--config={tmp_path / 'none.yaml'}", "a.mp4")
     assert missing.exit_code == 1 and "none.yaml: no such file" in " ".join(missing.stderr.split())
 
 
@@ -213,7 +209,7 @@ def outcome(result: Result) -> str:
 def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     shared = ["--output-path", "out", "--device", "cpu", "--on-extraction", "save_pickle"]
-    assert outcome(run("extract", "colour", video, *shared, "--extraction-fps", 5)) == "done"
+    assert outcome(run_cli("extract", "colour", video, *shared, "--extraction-fps", 5)) == "done"
     (file,) = Path("out", "configs").iterdir()
     assert re.fullmatch(r"colour-[0-9a-f]{8}\.yaml", file.name)
     kept = yaml.safe_load(file.read_text(encoding="utf-8"))
@@ -226,12 +222,12 @@ def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(elsewhere)
     file = tmp_path / "out" / "configs" / file.name
     for command in (["extract", "--config", file, video], ["extract", "colour", video, f"--config={file}"]):
-        assert outcome(run(*command, "--shard", "1/1")) == "skipped"
+        assert outcome(run_cli(*command, "--shard", "1/1")) == "skipped"
     assert not list(elsewhere.iterdir()) and (file.read_bytes(), file.stat().st_mtime_ns) == before
     assert reference.main([f"config={file}", f"video_paths={video}"]) == 0, "main.py reads it, too"
     # Another setting is another file, and paths may be in the file, too.
     more = written(elsewhere / "run.yaml", f"{file.read_text(encoding='utf-8')}paths: [{video}]\ndevice: cpu\n")
-    assert outcome(run("extract", "--config", more, "--output-path", "other", "--extraction-fps", 10)) == "done"
+    assert outcome(run_cli("extract", "--config", more, "--output-path", "other", "--extraction-fps", 10)) == "done"
     assert len(list(Path("other", "configs").iterdir())) == 1
 
 
@@ -246,9 +242,9 @@ def test_a_file_that_cannot_be_written_is_a_warning(
 
 def test_no_file_is_written_where_nothing_runs(video: Path, tmp_path: Path) -> None:
     out = ["--output-path", tmp_path / "out", "--device", "cpu"]
-    assert run("extract", "colour", video, *out, "--dry-run").exit_code == 0
-    assert run("extract", "colour", video, *out, "--batch-size", "none at all").exit_code == 2
-    assert run("extract", "colour", tmp_path / "none.txt", "--retry-failed", *out).exit_code == 2
+    assert run_cli("extract", "colour", video, *out, "--dry-run").exit_code == 0
+    assert run_cli("extract", "colour", video, *out, "--batch-size", "none at all").exit_code == 2
+    assert run_cli("extract", "colour", tmp_path / "none.txt", "--retry-failed", *out).exit_code == 2
     list(extract([], "colour", output=tmp_path / "out", device="cpu"))
     assert not (tmp_path / "out" / "configs").exists()
 

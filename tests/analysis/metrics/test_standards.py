@@ -10,7 +10,6 @@ from __future__ import annotations
 import subprocess
 import sys
 import zipfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -24,6 +23,7 @@ from conftest import Means
 from support.media.media_files import write_video
 from support.models import synthetic_weights
 from support.models.checkpoint_files import write_torchscript
+from support.models.published_forms import CheckpointFactory
 from support.outputs import standard_sets as sets
 from video_features import SettingsError, Video, WeightsError, compare, extract, iter_features, load, plan
 from video_features.analysis.metrics.standards import match_standard
@@ -35,7 +35,6 @@ from video_features.runtimes.pytorch import TorchRuntime
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 
-Standin = Callable[[str, str], Path]
 GOLDEN = dict(np.load(synthetic_weights.GOLDEN / "standards.npz"))
 # A large video and a small one. For the other clips of FVD, the model returns the published code's embedding.
 COMPUTED_CLIPS = [sets.CLIPS["a"][0], sets.CLIPS["b"][2]]
@@ -59,7 +58,7 @@ def load_embeddings(folder: Path) -> npt.NDArray[np.float64]:
 )
 def test_embeddings_and_metrics_match_the_published_code(
     tmp_path: Path,
-    synthetic_checkpoint: Standin,
+    synthetic_checkpoint: CheckpointFactory,
     monkeypatch: pytest.MonkeyPatch,
     recipe: str,
     ddof: int | None,
@@ -118,7 +117,7 @@ def test_embeddings_and_metrics_match_the_published_code(
 )
 def test_i3d_windows_of_the_rgb_stream_alone(
     tmp_path: Path,
-    synthetic_checkpoint: Standin,
+    synthetic_checkpoint: CheckpointFactory,
     monkeypatch: pytest.MonkeyPatch,
     frames: int,
     settings: dict[str, Any],
@@ -133,7 +132,7 @@ def test_i3d_windows_of_the_rgb_stream_alone(
     assert planned.shapes["i3d"]["rgb"] == features.values["rgb"].shape == (len(ends), 1024)
 
 
-def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
+def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     write_torchscript(synthetic_weights.state_dict("i3d", "i3d_rgb"), tmp_path / "whole.pt")
 
     def changed(suffix: str, content: bytes) -> Path:

@@ -12,12 +12,12 @@ import numpy as np
 import pytest
 import torch
 import transformers
-from click.testing import CliRunner
 from PIL import ExifTags, Image
 
 from support.media.media_files import write_video
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.outputs.viewer_run import fetch, fetch_when_indexed, serving, write_features
+from support.running import run_cli
 from video_features import (
     OutputError,
     SettingsError,
@@ -28,7 +28,6 @@ from video_features import (
     read_segment_table,
     search,
 )
-from video_features.cli.main import cli
 
 pytestmark = pytest.mark.slow
 COLORS = {"a": [(250, 0, 0), (0, 250, 0), (0, 0, 250)], "b": [(250, 250, 0), (0, 250, 250), (20, 20, 20)]}
@@ -71,8 +70,8 @@ def here(model: tuple[Path, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     Image.new("RGB", (50, 40), COLORS["b"][1]).save("cyan.png")
 
 
-def run(*arguments: str) -> str:
-    result = CliRunner().invoke(cli, ["search", *arguments])
+def search_output(*arguments: str) -> str:
+    result = run_cli("search", *arguments)
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -209,13 +208,13 @@ def test_long_query_is_reported_in_every_search(caplog: pytest.LogCaptureFixture
 )
 def test_queries_from_a_file(name: str, content: str, labels: list[str]) -> None:
     Path(name).write_bytes(content.encode())
-    hits = json.loads(run("out", "jumps", "--queries", name, "--top", "1", "--json"))
+    hits = json.loads(search_output("out", "jumps", "--queries", name, "--top", "1", "--json"))
     assert [hit["query"] for hit in hits] == ["jumps", *labels]
 
 
 def test_table_json_saved_file_and_contact_sheet() -> None:
     options = ["--image", "cyan.png", "--like", "a@0", "--top", "1"]
-    table = run("out", *options, "-o", "hits.csv", "--contact-sheet", "hits.png").splitlines()
+    table = search_output("out", *options, "-o", "hits.csv", "--contact-sheet", "hits.png").splitlines()
     assert table[0] == "cyan.png" and table[1].split() == ["#", "video", "start", "end", "score"]
     assert table[2].split()[1].endswith("b.mp4") and table[2].split()[2:4] == ["0:01.0", "0:02.0"]
     with Path("hits.csv").open() as file:
@@ -223,7 +222,7 @@ def test_table_json_saved_file_and_contact_sheet() -> None:
             ("cyan.png", "1.0"),
             ("a@0", "0.0"),
         ]
-    printed = json.loads(run("out", *options, "--json"))
+    printed = json.loads(search_output("out", *options, "--json"))
     assert [(hit["path"], hit["end_seconds"]) for hit in printed] == [
         (row.path, row.end_seconds) for row in read_segment_table("hits.csv")
     ]

@@ -148,7 +148,7 @@ def expected(videos: list[Path], environment: dict[str, str]) -> dict[str, Any]:
     return {outcome.location: outcome.features for outcome in outcomes}
 
 
-def run(paths: Any, out: Any, cluster: Cluster, **settings: Any) -> Iterator[Outcome]:
+def extract_on_ray(paths: Any, out: Any, cluster: Cluster, **settings: Any) -> Iterator[Outcome]:
     settings = {"device": "cpu", "address": cluster.address, "cpus_per_worker": 1, **settings}
     return extract(paths, "trouble", output=out, engine="ray", **settings)
 
@@ -183,7 +183,7 @@ def test_archives_are_read(videos: list[Path], expected: dict[str, Any], cluster
     for name, video in zip(["s.tar", "s.tar.gz", "s.zip"], videos, strict=False):
         archive = write_archive(tmp_path / "shards" / name, {video.name: video.read_bytes()})
         members[f"{archive}/{video.name}"] = expected[str(video)]
-    check(list(run(tmp_path / "shards", tmp_path / "out", cluster, workers=1)), members)
+    check(list(extract_on_ray(tmp_path / "shards", tmp_path / "out", cluster, workers=1)), members)
 
 
 @pytest.mark.slow
@@ -211,7 +211,7 @@ def test_streamed_list_survives_the_replacement_of_a_node(
             yield path
 
     outcomes: list[Outcome] = []
-    for outcome in run(listed(), out, cluster):
+    for outcome in extract_on_ray(listed(), out, cluster):
         if not outcomes:
             assert len(taken) < len(videos), "only some videos may be checked ahead in object storage"
         outcomes.append(outcome)
@@ -220,7 +220,7 @@ def test_streamed_list_survives_the_replacement_of_a_node(
             cluster.add_node(num_cpus=1)
     check(outcomes, expected)
     s3fs.S3FileSystem.clear_instance_cache()
-    again = list(run(videos, out, cluster))
+    again = list(extract_on_ray(videos, out, cluster))
     assert Counter(outcome.status for outcome in again) == {"skipped": 60}
     assert again[0].features is not None and again[0].features.values["trouble"].shape == (4, 3)
     (state,) = status(out)
@@ -234,7 +234,7 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     (tmp_path / "two").mkdir()
     same_name = write_video(tmp_path / "two" / videos[0].name, gray_frames(9))
     paths = [videos[0], killer, *videos[1:6], same_name, videos[0]]
-    outcomes = list(run(paths, tmp_path / "out", cluster, workers=2))
+    outcomes = list(extract_on_ray(paths, tmp_path / "out", cluster, workers=2))
     reasons = {outcome.location: outcome.reason for outcome in outcomes if outcome.status == "failed"}
     assert reasons.keys() == {str(killer), str(same_name)}
     assert reasons[str(killer)].startswith(f"{killer}: the worker reading it died 3 times (")
@@ -263,7 +263,7 @@ def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
 def test_with_isolate_a_crash_does_not_kill_the_actor(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
     killer = write_video(tmp_path / "killer.avi", white, codec="rawvideo", pix_fmt="bgr24")
-    outcomes = run([videos[0], killer], tmp_path / "out", cluster, isolate=True, workers=1)
+    outcomes = extract_on_ray([videos[0], killer], tmp_path / "out", cluster, isolate=True, workers=1)
     by_stem = {Path(outcome.location).stem: outcome for outcome in outcomes}
     assert by_stem["00"].status == "done"
     assert "the process reading it died 2 times (signal SIGSEGV)" in by_stem["killer"].reason
@@ -326,7 +326,7 @@ def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], clus
     weights = tmp_path / "weights.pth"
     weights.write_text("crash")
     with pytest.raises(VideoFeaturesError, match="no worker can start on the Ray cluster: it died while starting"):
-        list(run(videos, tmp_path / "out", cluster, weights=weights, workers=1))
+        list(extract_on_ray(videos, tmp_path / "out", cluster, weights=weights, workers=1))
     assert len(list(tmp_path.glob("loaded_*"))) == 3
 
 
@@ -336,7 +336,7 @@ def test_sick_worker_is_retired_and_fails_no_video(
 ) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_text("sick")
-    check(list(run(videos, tmp_path / "out", cluster, weights=weights, workers=2)), expected)
+    check(list(extract_on_ray(videos, tmp_path / "out", cluster, weights=weights, workers=2)), expected)
     (warning,) = [message for message in caplog.messages if "continuing without it" in message]
     assert "Unable to allocate" in warning and socket.gethostname() in warning
 
@@ -347,7 +347,7 @@ def test_worker_warnings_are_logged_once(
 ) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_text("100 % mine, loaded together")
-    outcomes = list(run(videos, tmp_path / "out", cluster, weights=weights))
+    outcomes = list(extract_on_ray(videos, tmp_path / "out", cluster, weights=weights))
     assert [outcome.status for outcome in outcomes] == ["done"] * len(videos)
     assert len(list(tmp_path.glob("loaded_*"))) > 1, "several workers must have warned"
     assert caplog.messages.count("these weights are 100 % mine, loaded together") == 1
@@ -358,7 +358,7 @@ def test_through_ray_client(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, client_address: str, tmp_path: Path
 ) -> None:
     assert not ray.is_initialized(), "an existing connection would be reused"
-    outcomes = list(run(videos[:12], tmp_path / "out", cluster, address=client_address, workers=1))
+    outcomes = list(extract_on_ray(videos[:12], tmp_path / "out", cluster, address=client_address, workers=1))
     check(outcomes, dict(list(expected.items())[:12]))
 
 
@@ -558,7 +558,7 @@ def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_folder_follows_its_videos(cluster: Cluster, s3: str, tmp_path: Path) -> None:
     def update() -> list[tuple[str, str]]:
-        outcomes = run(tmp_path, f"{s3}/following", cluster, recursive=True, prune=True)
+        outcomes = extract_on_ray(tmp_path, f"{s3}/following", cluster, recursive=True, prune=True)
         return sorted((outcome.features.name, outcome.reason.partition(" ")[0]) for outcome in outcomes)
 
     for name, content in {"a": 1, "b": 2, "c": 2, "d": 3}.items():

@@ -20,6 +20,7 @@ from torch.nn.functional import adaptive_avg_pool3d
 from golden import make_reference_recipes, make_tvl1_flow
 from golden.make_recipes import CASES, EVERY, Thumbnails, eight_seconds, small_clip
 from support.models import synthetic_weights
+from support.models.published_forms import CheckpointFactory
 from video_features import Video, extract, load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import WithHead
@@ -30,7 +31,6 @@ from video_features.models.pwc import modeling_pwc as pwc
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 
-Standin = Callable[[str, str], Path]
 Floats = npt.NDArray[np.float32]
 GOLDEN = {
     **np.load(synthetic_weights.GOLDEN / "recipes.npz"),
@@ -61,7 +61,7 @@ def run_recipe(tmp_path: Path) -> Callable[..., Path]:
 
 
 @pytest.fixture
-def i3d_weights(synthetic_checkpoint: Standin) -> dict[str, Path]:
+def i3d_weights(synthetic_checkpoint: CheckpointFactory) -> dict[str, Path]:
     return {key: synthetic_checkpoint(*name) for key, name in I3D_WEIGHTS.items()}
 
 
@@ -141,7 +141,7 @@ def test_thumos14_i3d_flow(
     assert errors(flow, f"thumos14-i3d/{name}/flow_jpeg").max() < 3e-3
 
 
-def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
+def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     small = "vit_small_patch16_224"
     weights = synthetic_checkpoint("videomae_v2", small)
@@ -152,7 +152,7 @@ def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint
     assert errors(features[::-1], f"openTAD-videomae/{name}/videomae_v2").min() > 1e-3
 
 
-def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
+def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "carphone_pristine"
     weights = synthetic_checkpoint("caffe2", "i3d_baseline")
     folder = run_recipe("ucfcrime-i3d-tencrop", name, CASES["ucfcrime-i3d-tencrop"][name], weights=weights)
@@ -166,7 +166,9 @@ def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoin
 
 
 @pytest.mark.usefixtures("light_i3d")
-def test_xdviolence(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin, vggish_weights: Path) -> None:
+def test_xdviolence(
+    run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory, vggish_weights: Path
+) -> None:
     rgb = synthetic_checkpoint("i3d", "i3d_rgb")
     settings = {"i3d": {"weights": {"rgb": rgb}}, "vggish": {"weights": vggish_weights}}
     folder = run_recipe("xdviolence-i3d", "bigbuckbunny", 1.64, **settings)
@@ -182,7 +184,7 @@ def test_xdviolence(run_recipe: Callable[..., Path], synthetic_checkpoint: Stand
 
 
 @pytest.fixture(scope="module")
-def slowfast_weights(synthetic_checkpoint: Standin) -> Path:
+def slowfast_weights(synthetic_checkpoint: CheckpointFactory) -> Path:
     return synthetic_checkpoint("caffe2", "slowfast_r50")
 
 
@@ -197,7 +199,7 @@ def test_qvhighlights_slowfast(run_recipe: Callable[..., Path], slowfast_weights
     assert found.dtype == np.float16 and errors(found, f"qvhighlights/{name}/slowfast").max() < ROUNDED
 
 
-def test_qvhighlights_clip(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
+def test_qvhighlights_clip(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     folder = run_recipe("qvhighlights", name, feature="clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"))
     found = np.load(folder / "clip_features" / f"{name}.npz")["features"]
@@ -246,7 +248,7 @@ def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: 
     assert errors(embeddings[::-1], "activitynet-bmt/bigbuckbunny/vggish")[0] > 1e-2
 
 
-def test_specvqgan(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
+def test_specvqgan(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     weights = synthetic_checkpoint("resnet", "resnet50")
     count = 13  # of the 43 recorded embeddings

@@ -53,6 +53,9 @@ def as_slowfast_training_state(state: State) -> dict[str, Any]:
     return {"epoch": 195, "model_state": OrderedDict(state), "optimizer_state": optimizer, "cfg": "NUM_GPUS: 8\n"}
 
 
+CheckpointFactory = Callable[[str, str], Path]  # the fixture `synthetic_checkpoint`
+
+
 @dataclass(frozen=True)
 class Form:
     """How a published file stores its tensors.

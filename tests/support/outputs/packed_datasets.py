@@ -55,10 +55,11 @@ def files(folder: Path | str) -> list[str]:
 
 
 def check(found: Iterator[Features], given: dict[str, npt.NDArray[np.uint8]]) -> None:
-    by_size = {len(features): features for features in found}
-    assert len(by_size) == len(given)
-    for frames in given.values():
-        features = by_size[len(frames)]
+    """Check that each video is found once, under its own name, with the colors of its own frames."""
+    outputs = list(found)
+    assert sorted(features.name for features in outputs) == sorted(given)
+    for features in outputs:
+        frames = given[features.name]
         expected = np.concatenate([frames.mean((1, 2)), np.tile([4.0, 6.0], (len(frames), 1))], axis=1)
         assert np.array_equal(features.values["colour"], expected.astype(np.float32))
         assert features.values["colour"].dtype == np.float32
