@@ -19,7 +19,7 @@ import ray
 from harness import ffmpeg, print_table
 
 from video_features import extract
-from video_features.inputs.videos import Task
+from video_features.inputs.tasks import Task
 from video_features.results import Outcome
 from video_features.runner.engines.ray import ray_executor
 from video_features.runner.engines.ray.ray_worker import BundleDone, WorkerReady

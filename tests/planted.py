@@ -410,7 +410,7 @@ FAULTS = [
     # Runs
     Fault(
         "a video of a shard is dropped",
-        "inputs/videos.py",
+        "inputs/tasks.py",
         "        if task.index % num_shards == shard:\n",
         "        if task.index % num_shards == shard and task.index:\n",
         "inputs/test_lists.py",

@@ -16,8 +16,9 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from video_features import OutputError, SettingsError, Video, extract, plan, read_list
-from video_features.inputs import videos as lists
-from video_features.inputs.videos import Task, collect_videos, iter_tasks
+from video_features.inputs import tasks as tasks_module
+from video_features.inputs.tasks import Task, iter_tasks
+from video_features.inputs.videos import collect_videos
 from video_features.media import identify
 from video_features.media.timeline.segments import Segment
 from video_features.settings import RunSettings
@@ -348,7 +349,9 @@ def test_streaming_list_does_not_stat_videos_of_other_shards(
     videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_at: list[Any] = []
-    monkeypatch.setattr(lists, "identify", lambda source, **more: looked_at.append(source) or identify(source, **more))
+    monkeypatch.setattr(
+        tasks_module, "identify", lambda source, **more: looked_at.append(source) or identify(source, **more)
+    )
     tasks = iter_tasks(collect_videos(videos), make_run_settings(tmp_path, shard="2/3", engine="ray"))
     assert [task.video.source for task in tasks] == looked_at == [videos[1]]
 

@@ -31,7 +31,7 @@ from video_features import (
     iter_features,
     load_features,
 )
-from video_features.inputs.videos import iter_tasks
+from video_features.inputs.tasks import iter_tasks
 from video_features.runner.engines.ray.ray_worker import RayWorker
 from video_features.runner.request import Request
 from video_features.runner.video_processor import WorkerConfig

@@ -30,7 +30,7 @@ from video_features import (
     table,
 )
 from video_features.cli.main import cli
-from video_features.inputs.videos import Task
+from video_features.inputs.tasks import Task
 from video_features.storage.locks.claims import claim_path
 
 pytestmark = pytest.mark.usefixtures("installed_families")

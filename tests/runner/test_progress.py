@@ -11,7 +11,7 @@ import pytest
 
 from support.mocks.terminal import Terminal
 from video_features import Video
-from video_features.inputs.videos import Task
+from video_features.inputs.tasks import Task
 from video_features.results import Outcome
 from video_features.runner import progress
 from video_features.runner.progress import ProgressObserver

@@ -27,7 +27,8 @@ from support.waiting import wait_until
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
 from video_features.extraction.inference.model_host import ModelHost
-from video_features.inputs.videos import collect_videos, iter_tasks
+from video_features.inputs.tasks import iter_tasks
+from video_features.inputs.videos import collect_videos
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import Provenance

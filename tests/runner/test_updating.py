@@ -42,7 +42,7 @@ from video_features import (
 from video_features.cli.main import cli
 from video_features.errors import WriteError
 from video_features.extraction import WithHead
-from video_features.inputs.videos import Task
+from video_features.inputs.tasks import Task
 from video_features.media.identification import fingerprint, sample_digest
 from video_features.outputs.datasets import dataset
 from video_features.viewer.folder_contents import FolderContents

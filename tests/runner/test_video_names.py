@@ -79,7 +79,7 @@ def test_deceptive_name_is_escaped_in_all_output(tmp_path: Path) -> None:
 def test_an_id_too_long_for_the_outputs_fails_before_any_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     video = Video(write_video(tmp_path / "a.mp4", gray_frames(2)), id="n" * 245)
     settings = {"model": "tf_efficientnet_lite0", "device": "cpu", "output": tmp_path / "out"}
-    monkeypatch.setattr("video_features.inputs.videos.open_source", None)
+    monkeypatch.setattr("video_features.inputs.tasks.open_source", None)
     (failed,) = extract(video, "timm", **settings)
     # _end_timestamps_ms.npy has 22 bytes
     assert "the names of the outputs would be up to 267 bytes long, and the file system allows 255" in failed.reason

@@ -1,4 +1,4 @@
-"""What a file is to a scan, whether it lies in a folder or in an archive. Few names need a look at the content."""
+"""The file suffixes of video, audio and images, and the classification of a file by its name or its first bytes."""
 
 from __future__ import annotations
 
@@ -11,19 +11,35 @@ from typing import IO, Literal
 from .._utils.logs import log_and_ignore
 from ..storage.paths.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
 from .checks.placeholders import describe_pointer
-from .sources.image_folders import (
-    AUDIO_SUFFIXES,
-    IMAGE_SUFFIXES,
-    PLAYLIST_SUFFIXES,
-    UNSUPPORTED_ARCHIVE_SUFFIXES,
-    UNSUPPORTED_IMAGE_SUFFIXES,
-    VIDEO_SUFFIXES,
-)
 
 log = logging.getLogger(__name__)
 
 # "text" has the suffix of a video. An "archive" may be in a format that has to be unpacked first.
 FileKind = Literal["video", "audio", "image", "archive", "text", "other"]
+
+# Formats that Pillow reads; HEIC needs an extra.
+IMAGE_SUFFIXES = (
+    *(".avif", ".bmp", ".dib", ".heic", ".heif", ".j2k", ".jfif", ".jp2", ".jpe", ".jpeg", ".jpg"),
+    *(".pbm", ".pgm", ".png", ".pnm", ".ppm", ".tga", ".tif", ".tiff", ".webp"),
+)
+PREVIEW_SUFFIXES = (".gif",)  # next to other images, a GIF is taken to be a preview of them
+# Formats that Pillow cannot read. Cameras save the raw ones next to a JPEG of the same name.
+RAW_SUFFIXES = (".arw", ".cr2", ".cr3", ".dng", ".nef", ".orf", ".raf", ".rw2")
+UNSUPPORTED_IMAGE_SUFFIXES = (*RAW_SUFFIXES, ".dpx", ".exr", ".hdr", ".jxl")
+UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".rar", ".z01", ".zipx")
+
+# The usual video and audio suffixes. FFmpeg reads more, which `--pattern` can select.
+COMMON_VIDEO_SUFFIXES = (
+    *(".3gp", ".asf", ".avi", ".flv", ".m2ts", ".m4v", ".mkv", ".mov", ".mp4", ".mpeg", ".mpg", ".mts", ".mxf"),
+    *(".ogv", ".ts", ".webm", ".wmv"),
+)
+VIDEO_SUFFIXES = (
+    *COMMON_VIDEO_SUFFIXES,
+    *(".264", ".265", ".3g2", ".dav", ".divx", ".dv", ".f4v", ".h264", ".h265", ".hevc", ".ivf", ".m2t", ".m2v"),
+    *(".mjpeg", ".mjpg", ".mod", ".nut", ".ogm", ".qt", ".rm", ".rmvb", ".tod", ".vob", ".vro", ".wtv", ".y4m"),
+)
+AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".ogg", ".opus", ".wav", ".wma")
+PLAYLIST_SUFFIXES = (".m3u", ".m3u8", ".mpd")
 
 ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
 SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")  # also of TypeScript and Qt's translations, go.mod and Squirrel

@@ -20,8 +20,7 @@ from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import Archive, open_archive
 from ...media.archives.base import Member
 from ...media.archives.packed_video import PackedVideo
-from ...media.file_kinds import FileKind, classify_file
-from ...media.sources.image_folders import PREVIEW_SUFFIXES
+from ...media.file_kinds import PREVIEW_SUFFIXES, FileKind, classify_file
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, to_message

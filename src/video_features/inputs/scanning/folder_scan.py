@@ -11,19 +11,21 @@ from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, escape_unprintable, pluralize
-from ...media.file_kinds import ANIMATION_SUFFIXES, COMPRESSION_SUFFIXES, IGNORED_SUFFIXES, FileKind
-from ...media.formats.npy import has_frames
-from ...media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
-from ...media.sources.image_folders import (
+from ...media.file_kinds import (
+    ANIMATION_SUFFIXES,
     AUDIO_SUFFIXES,
     COMMON_VIDEO_SUFFIXES,
+    COMPRESSION_SUFFIXES,
+    IGNORED_SUFFIXES,
     IMAGE_SUFFIXES,
-    MAX_SCANNED_ENTRIES,
     PLAYLIST_SUFFIXES,
     UNSUPPORTED_IMAGE_SUFFIXES,
     VIDEO_SUFFIXES,
-    walk_subfolders,
+    FileKind,
 )
+from ...media.formats.npy import has_frames
+from ...media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
+from ...media.sources.image_folders import MAX_SCANNED_ENTRIES, walk_subfolders
 from ...messages import Hint, Message, to_message
 from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES

@@ -14,8 +14,7 @@ from pathlib import Path, PurePath
 from typing import TypeVar
 
 from ...errors import escape_unprintable
-from ...media.file_kinds import SHARED_SUFFIXES
-from ...media.sources.image_folders import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, SHARED_SUFFIXES, VIDEO_SUFFIXES
 from ...storage.paths.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
 
 log = logging.getLogger(__name__)

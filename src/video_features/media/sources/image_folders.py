@@ -1,4 +1,4 @@
-"""Lists the images of a folder as video frames, and defines the file suffixes of images, video and audio."""
+"""Lists the images of a folder as video frames."""
 
 from __future__ import annotations
 
@@ -16,33 +16,19 @@ from ...errors import MediaError, pluralize
 from ...messages import Hint, name_choices
 from ...storage.paths.locations import describe_stat_error, is_system_file
 from ...storage.paths.member_paths import suggest_unpacking
+from ..file_kinds import (
+    AUDIO_SUFFIXES,
+    IMAGE_SUFFIXES,
+    PLAYLIST_SUFFIXES,
+    PREVIEW_SUFFIXES,
+    UNSUPPORTED_ARCHIVE_SUFFIXES,
+    UNSUPPORTED_IMAGE_SUFFIXES,
+    VIDEO_SUFFIXES,
+)
 from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
 
-# Formats that Pillow reads; HEIC needs an extra.
-IMAGE_SUFFIXES = (
-    *(".avif", ".bmp", ".dib", ".heic", ".heif", ".j2k", ".jfif", ".jp2", ".jpe", ".jpeg", ".jpg"),
-    *(".pbm", ".pgm", ".png", ".pnm", ".ppm", ".tga", ".tif", ".tiff", ".webp"),
-)
-PREVIEW_SUFFIXES = (".gif",)  # next to other images, a GIF is taken to be a preview of them
-# Formats that Pillow cannot read. Cameras save the raw ones next to a JPEG of the same name.
-RAW_SUFFIXES = (".arw", ".cr2", ".cr3", ".dng", ".nef", ".orf", ".raf", ".rw2")
-UNSUPPORTED_IMAGE_SUFFIXES = (*RAW_SUFFIXES, ".dpx", ".exr", ".hdr", ".jxl")
-UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".rar", ".z01", ".zipx")
-
-# The usual video and audio suffixes. FFmpeg reads more, which `--pattern` can select.
-COMMON_VIDEO_SUFFIXES = (
-    *(".3gp", ".asf", ".avi", ".flv", ".m2ts", ".m4v", ".mkv", ".mov", ".mp4", ".mpeg", ".mpg", ".mts", ".mxf"),
-    *(".ogv", ".ts", ".webm", ".wmv"),
-)
-VIDEO_SUFFIXES = (
-    *COMMON_VIDEO_SUFFIXES,
-    *(".264", ".265", ".3g2", ".dav", ".divx", ".dv", ".f4v", ".h264", ".h265", ".hevc", ".ivf", ".m2t", ".m2v"),
-    *(".mjpeg", ".mjpg", ".mod", ".nut", ".ogm", ".qt", ".rm", ".rmvb", ".tod", ".vob", ".vro", ".wtv", ".y4m"),
-)
-AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".ogg", ".opus", ".wav", ".wma")
-PLAYLIST_SUFFIXES = (".m3u", ".m3u8", ".mpd")
 MAX_SCANNED_ENTRIES = 1000  # subfolders can have millions
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...results import Outcome
 
 MAX_WAIT_SECONDS = 0.5  # longest single wait: on some systems, waiting for a thread blocks Ctrl-C

@@ -19,7 +19,7 @@ from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer

@@ -9,7 +9,7 @@ from queue import Empty
 from ..._utils.message_queue import MessageQueue
 from ..._utils.signals import set_stop_condition
 from ...errors import VideoFeaturesError
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer

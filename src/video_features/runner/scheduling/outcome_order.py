@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...results import Outcome
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from ...._utils.logs import PACKAGE, route_hub_logs
 from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
-from ....inputs.videos import Task
+from ....inputs.tasks import Task
 from ....messages import Hint, Message
 from ....results import Outcome
 from ....runtimes.devices import choose_device

@@ -1,0 +1,395 @@
+"""Turns videos into tasks: identifies each video, assigns it to a shard and gives it a unique output name."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
+from itertools import chain, count, groupby
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+from urllib.parse import unquote
+
+from .._utils.logs import log_traceback
+from ..errors import (
+    MediaError,
+    OutputError,
+    classify_fault,
+    escape_unprintable,
+    failure_reason,
+)
+from ..media import Identity, MediaSource, identify, open_source
+from ..media.archives.packed_video import PackedVideo
+from ..media.identification.fingerprint import Fingerprint
+from ..media.identification.identity import get_stem
+from ..media.sources.image_folders import is_series_path
+from ..media.video_spec import Video
+from ..messages import Hint, Message, either, to_message
+from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
+from ..outputs.formats import find_format
+from ..outputs.provenance import SourceMetadata
+from ..outputs.sink_factory import DEFAULT_FORMAT
+from ..results import Change, Outcome
+from ..settings import RunSettings
+from ..storage.atomic_write import short_hash
+from ..storage.concurrency import map_concurrently
+from ..storage.file_versions import is_unchanged
+from ..storage.filesystems import get_concurrency
+from ..storage.paths.locations import (
+    LocalAddresses,
+    Location,
+    canonical_location,
+    display_location,
+    is_remote,
+    local_address,
+    relative_parent,
+    to_local_path,
+)
+from ..storage.paths.member_paths import split_member_path, strip_archive_suffix
+from .scanning.archive_scan import (
+    SpreadFrameDetector,
+    expand_without_repeats,
+    find_sequential_archive,
+    sort_by_archive,
+)
+
+log = logging.getLogger(__name__)
+
+SHORT_NAME_CHARS = 30  # a name this short fits in any file system, and a shortened name keeps as many characters
+UNKNOWN_NAME_START = ""
+
+
+@dataclass(frozen=True, eq=False)
+class Task:
+    """A video with its output name, or with the error that prevents its extraction.
+
+    Attributes:
+        index: The video's position in the input list or, in a sequential archive, a unique negative number.
+        name: The output name, `name` or `folder/name`. Empty if `error` is set.
+        identity: None if `error` is set.
+        change: What has happened to the video since the output folder last saw it, if it needs work.
+        former_paths: Where the video was when it got outputs under another name.
+        spare_names: The names to try, in order, if `name` turns out to be another video's.
+    """
+
+    video: Video
+    index: int
+    name: str
+    identity: Identity | None = None
+    error: Exception | None = None
+    change: Change = ""
+    former_paths: tuple[str, ...] = ()
+    spare_names: tuple[str, ...] = ()
+    _fingerprint: Fingerprint | None = field(default=None, repr=False)  # its digests travel to the worker
+
+    def __post_init__(self) -> None:
+        is_current = self._fingerprint is not None and self._fingerprint.identity is self.identity
+        if self.identity is not None and not is_current:
+            object.__setattr__(self, "_fingerprint", Fingerprint(self.identity))
+
+    @property
+    def fingerprint(self) -> Fingerprint:
+        assert self._fingerprint is not None
+        return self._fingerprint
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the video is a file or a folder, as opposed to a URL, an array or something that was not found."""
+        return self.identity is not None and self.identity.modified_ns is not None
+
+    @property
+    def packed(self) -> PackedVideo | None:
+        return None if self.identity is None else self.identity.packed
+
+    def identify_again(self) -> Task:
+        """Return the task for the file that is at the video's path now. The file may have changed while queued."""
+        if self.identity is None or not self.is_local:
+            return self
+        path = to_local_path(self.video.path)
+        with suppress(OSError, MediaError):  # `identify` below reports the error
+            version = self.identity.read_version(path)
+            if self.fingerprint.is_same_file(path, version):
+                return self
+            if self.packed is None and is_unchanged(self.identity, version):
+                return replace(self, identity=self.identity.with_version(version), former_paths=())
+        try:
+            return replace(self, identity=identify(self.video.source), former_paths=())
+        except MediaError as error:
+            return replace(self, error=error)
+
+    def check_unchanged(self) -> None:
+        """Raise MediaError if the video has changed since it was identified, or is gone."""
+        if self.is_local:
+            self.fingerprint.check_unchanged(to_local_path(self.video.path))
+
+    @property
+    def location(self) -> str:
+        return self.video.location
+
+    def open(self, source_fps: float | None) -> MediaSource:
+        return open_source(self.video.source, fps=source_fps, identity=self.identity, segment=self.video.segment)
+
+    def source_metadata(self, source_fps: float | None) -> SourceMetadata:
+        assert self.identity is not None
+        return SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)
+
+    def failed_outcome(self, feature: str, error: BaseException, extractor_name: str = "") -> Outcome:
+        reason = failure_reason(error, self.video.shown)
+        if self.video.is_part:  # name the segment, not only the file
+            rest = to_message(reason).without_prefix(escape_unprintable(self.video.shown))
+            reason = Message("{}{}", escape_unprintable(self.location), rest)
+        log_traceback(log, f"{self.location}: {extractor_name or feature} failed", error)
+        return Outcome(
+            self.location,
+            feature,
+            "failed",
+            reason,
+            error=type(error).__name__,
+            extractor_name=extractor_name,
+            fault=classify_fault(error),
+        )
+
+
+class ArchiveTasks(NamedTuple):
+    """The tasks of a sequential archive, which one job takes whole. Iterating over them reads the archive."""
+
+    location: str
+    tasks: Iterator[Task]
+
+
+def iter_tasks(
+    videos: Iterable[Video],
+    run: RunSettings,
+    choose_name: Callable[[Task], Task] | None = None,
+    folders: Sequence[Location] = (),
+) -> Iterator[Task]:
+    """Yield the tasks of `iter_task_groups` one by one."""
+    return flatten_tasks(iter_task_groups(videos, run, choose_name, folders))
+
+
+def flatten_tasks(groups: Iterable[Task | ArchiveTasks]) -> Iterator[Task]:
+    for group in groups:
+        yield from group.tasks if isinstance(group, ArchiveTasks) else [group]
+
+
+def iter_task_groups(
+    videos: Iterable[Video],
+    run: RunSettings,
+    choose_name: Callable[[Task], Task] | None = None,
+    folders: Sequence[Location] = (),
+) -> Iterator[Task | ArchiveTasks]:
+    """Yield a task for each video in this run's shard. `choose_name` may change a task's output name.
+
+    `folders` are the run's input folders. A symlinked subfolder of an input folder is not resolved in addresses.
+
+    When two videos get the same output name, the first keeps it. The second is dropped if it is the same segment of the
+    same file, and gets an error otherwise.
+
+    A streamed list may be too long to hold all names in memory, so its names are compared only with `overwrite`.
+    Otherwise the scheduler runs tasks of the same name one after another, and the second conflicts with the first's
+    outputs.
+    """
+    shard, num_shards = run.part
+    tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
+    by_name: dict[str, Video] | None = {} if tracks_names else None
+    if isinstance(videos, Sequence):
+        videos = sort_by_archive(videos, lambda video: video.path)
+    name_starts = _list_name_starts(videos, run) if tracks_names else set()
+
+    addresses = LocalAddresses(folders)
+    member_indices = count(-1, -1)
+    name_tasks = partial(_name_tasks, choose_name=choose_name, by_name=by_name, detector=SpreadFrameDetector())
+    for archive, group in groupby(_assign_shards(videos, num_shards), key=lambda entry: entry.archive):
+        if archive is None:
+            indexed = _select_videos_to_identify(group, shard, name_starts)
+            for task in name_tasks(_create_tasks(indexed, run, folders)):
+                if task.index % num_shards == shard:
+                    yield task
+            continue
+        given = [entry.video for entry in group if entry.shard == shard]
+        if given:
+            members = expand_without_repeats(given, run.pattern)
+            tasks = (_create_task(next(member_indices), member, run, folders, addresses) for member in members)
+            yield ArchiveTasks(archive, name_tasks(tasks))
+
+
+class _Assignment(NamedTuple):
+    position: int
+    video: Video
+    archive: str | None  # the location of the sequential archive that holds the video
+    shard: int
+
+
+def _assign_shards(videos: Iterable[Video], num_shards: int) -> Iterator[_Assignment]:
+    """Assign videos to shards round-robin. All members of a sequential archive go to the same shard."""
+
+    @cache  # for a URL, each call is a request
+    def locate_if_sequential(path: str) -> str | None:
+        archive = find_sequential_archive(path)
+        return None if archive is None else archive.file.location
+
+    archive_numbers: dict[str, int] = {}
+    for position, video in enumerate(videos):
+        member = split_member_path(video.path)
+        location = None if member is None else locate_if_sequential(member.archive)
+        number = position if location is None else archive_numbers.setdefault(location, len(archive_numbers))
+        yield _Assignment(position, video, location, number % num_shards)
+
+
+def select_shard(videos: Sequence[Video], run: RunSettings) -> Sequence[Video]:
+    shard, num_shards = run.part
+    if num_shards == 1:
+        return videos
+    entries = _assign_shards(sort_by_archive(videos, lambda video: video.path), num_shards)
+    return [entry.video for entry in entries if entry.shard == shard]
+
+
+def _list_name_starts(videos: Iterable[Video], run: RunSettings) -> set[str]:
+    """Return how the output names in this run's shard start. For a streamed list, this is unknown."""
+    _, num_shards = run.part
+    if num_shards == 1 or not isinstance(videos, Sequence):
+        return {UNKNOWN_NAME_START}
+    return set(map(_get_name_start, select_shard(videos, run)))
+
+
+def _select_videos_to_identify(
+    entries: Iterable[_Assignment], shard: int, name_starts: set[str]
+) -> Iterator[tuple[int, Video]]:
+    """Yield this shard's videos, and the videos of other shards that may compete with them for an output name."""
+    for entry in entries:
+        if entry.shard == shard or _may_compete_for_name(entry.video, name_starts):
+            yield entry.position, entry.video
+
+
+def _may_compete_for_name(video: Video, name_starts: set[str]) -> bool:
+    if not name_starts:
+        return False
+    start = _get_name_start(video)
+    return start in name_starts or start == UNKNOWN_NAME_START or UNKNOWN_NAME_START in name_starts
+
+
+def _name_tasks(
+    tasks: Iterable[Task],
+    choose_name: Callable[[Task], Task] | None,
+    by_name: dict[str, Video] | None,
+    detector: SpreadFrameDetector,
+) -> Iterator[Task]:
+    """Give the tasks their final names. `by_name` collects the names in use; a task with a clashing name fails."""
+    for task in tasks:
+        detector.check(task.packed)
+        if choose_name is not None:
+            task = choose_name(task)
+        first = task.video
+        if by_name is not None and task.error is None:
+            first = by_name.setdefault(task.name, task.video)
+        if first is not task.video:
+            if _is_duplicate(task, first):
+                continue
+            task = _with_name_clash(task, first, "its outputs would have the same names as those")
+        elif by_name and task.name:
+            clashing = [by_name[name] for name in get_colliding_names(task.name) if name in by_name]
+            if clashing:
+                task = _with_name_clash(task, clashing[0], "one of its outputs would have the same name as one")
+        yield task
+
+
+def _get_name_start(video: Video) -> str:
+    """Return the common prefix of the names that a video may get or collide with, or `UNKNOWN_NAME_START`."""
+    path = unquote(video.shown) if ":" in video.path else video.path
+    name = video.named(get_stem(os.path.basename(path)))  # noqa: PTH119  # a Path is slower
+    return name.partition(".")[0].partition("?")[0].partition("_end")[0][:SHORT_NAME_CHARS].casefold()
+
+
+def _create_tasks(
+    indexed: Iterator[tuple[int, Video]], run: RunSettings, folders: Sequence[Location]
+) -> Iterator[Task]:
+    """Identify the videos, concurrently if the list starts with a URL."""
+    first = next(indexed, None)
+    if first is not None:
+        concurrency = get_concurrency(first[1].path)
+        items = chain([first], indexed)
+        addresses = LocalAddresses(folders)
+        yield from map_concurrently(lambda item: _create_task(*item, run, folders, addresses), items, concurrency)
+
+
+def _create_task(
+    index: int, video: Video, run: RunSettings, folders: Sequence[Location], addresses: LocalAddresses
+) -> Task:
+    try:
+        identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
+        if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames
+            identity = replace(identity, address=local_address(to_local_path(video.path), folders))
+        name = get_output_name(video, identity, run.input_root)
+        may_be_too_long = run.writes_files and len(name) > SHORT_NAME_CHARS
+        if may_be_too_long and is_too_long(PurePosixPath(name).name, find_format(run.on_extraction or DEFAULT_FORMAT)):
+            name = get_output_name(video, replace(identity, name=shorten_stem(identity.name)), run.input_root)
+        return Task(video, index, name, identity)
+    except Exception as error:  # any error fails this video only
+        return Task(video, index, "", error=error)
+
+
+def get_output_name(video: Video, identity: Identity, input_root: Location | None) -> str:
+    """Return a video's output name. Raises MediaError if the video is not below `input_root`."""
+    name = video.named(identity.name)
+    if input_root is None:
+        return name if identity.packed is None or video.id else list_member_names(video, identity)[0]
+    folder = None if video.is_in_memory else relative_parent(input_root, video.path)
+    if folder is None:
+        root = display_location(input_root)
+        raise MediaError(
+            Message("{}: not below {input_root}, as {layout} requires", video.shown, input_root=root, layout="mirror")
+        )
+    return PurePosixPath(folder, name).as_posix()
+
+
+def list_member_names(video: Video, identity: Identity) -> list[str]:
+    """Return the output names to try for `shard.tar/clips/a.mp4`: as if unpacked in place, and then in a folder.
+
+    These are `clips/a` and `shard/clips/a`. The key of a WebDataset sample comes before them.
+    """
+    member = split_member_path(identity.address)
+    assert member is not None and identity.packed is not None
+    path = PurePosixPath(member.name)
+    folder = path.parent.parent if is_series_path(member.name) else path.parent
+    name = (folder / video.named(identity.name)).as_posix()
+    qualified = f"{strip_archive_suffix(Path(member.archive).name).lstrip('.') or '_'}/{name}"
+    names = [name, qualified, f"{qualified}-{short_hash(identity.address, DIGEST_DIGITS)}"]
+    if identity.packed.has_key:
+        names.insert(0, (folder / video.named(identity.name.partition(".")[0])).as_posix())
+    return names
+
+
+def _is_duplicate(task: Task, other: Video) -> bool:
+    """Return True if both videos are the same segment of the same file, possibly reached through different paths.
+
+    URLs with different queries count as different: they may be one video signed twice, but also two (`watch?v=1`).
+    """
+    assert task.identity is not None
+    path, *segment = task.video.key()
+    other_path, *other_segment = other.key()
+    if segment != other_segment:
+        return False
+    if is_remote(path) or is_remote(other_path):
+        return path.partition("#")[0] == other_path.partition("#")[0]
+    other_address = identify(other.source, array_name=other.path).address
+    return canonical_location(other_address) == canonical_location(task.identity.address)
+
+
+def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
+    if task.video.is_in_memory:
+        error = OutputError(f"{clash} of a previous video", hints=["pass a dictionary of unique names and videos"])
+        return Task(task.video, task.index, "", error=error)
+    note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
+    error = OutputError(
+        f"{clash} of {first.location}, which comes first{note}",
+        hints=[
+            either(
+                "give each video an id (a CSV with the columns path and id)",
+                Hint("give their folder with {recursive}", recursive=True),
+            )
+        ],
+    )
+    return Task(task.video, task.index, "", error=error)
