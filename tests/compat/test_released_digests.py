@@ -8,7 +8,7 @@ from importlib import resources
 
 import pytest
 from released_digests import compute_digests
-from released_functions import compute_extractor_digest, compute_function_digests
+from released_functions import compute_extractor_digest, compute_function_digests, compute_stream_digest
 
 from video_features.extraction import ImageTransform
 from video_features.models.custom.object_digest import hash_object
@@ -56,6 +56,11 @@ def test_our_functions_have_their_released_digests():
 @pytest.mark.skipif(sys.version_info[:2] not in EXTRACTOR_DIGESTS, reason="not recorded for this Python's pickles")
 def test_loaded_extractor_has_its_released_digest():
     assert compute_extractor_digest() == EXTRACTOR_DIGESTS[sys.version_info[:2]]
+
+
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="not recorded for this Python's pickles")
+def test_stream_has_its_released_digest():
+    assert compute_stream_digest() == "3aa7007f"
 
 
 def test_later_field_counts_only_with_a_value():

@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from torch import nn
     from typing_extensions import Unpack
 
+    from .inference.model_host import ModelHost
+    from .probing.probe import ModelProbe
+
 # Peak memory of one embedding relative to its preprocessed frames: the frames, their stacked copy, and the activations
 # of the first layers.
 WINDOW_MEMORY_FACTOR = 8
@@ -74,12 +77,19 @@ class Chain(Protocol):
 
 
 class ModelSlot:
-    """Holds the `ModelHost` that a stream shares with its `changed` copies. `get_model_host` fills it."""
+    """The state of a stream's model, which the stream shares with its `changed` copies.
 
-    host: Any = None
-    probe: Any = None  # the `ModelProbe`, if the model needs one
-    is_custom = False  # the model comes from the user's file, class or module
-    signature: ModelSignature | None = None  # of such a model, once it is probed
+    Attributes:
+        host: The weights and the loaded model. Set by `get_model_host` on first use, or by `ModelHost.lend`.
+        probe: What the model does on test inputs. Set by `ModelProbe.attach`, if the model needs probing.
+        is_custom: Whether the model comes from the user's file, class or module. Set by `tie_to_code`.
+        signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
+    """
+
+    host: ModelHost | None = None
+    probe: ModelProbe[Any] | None = None
+    is_custom: bool = False
+    signature: ModelSignature | None = None
 
     def __init__(self) -> None:
         self.legacy_verdicts: dict[str, bool] = {}  # see `differs_when_recomputed`

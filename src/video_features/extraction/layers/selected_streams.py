@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +14,8 @@ from ...runtimes.base import Array
 from ..extractor import Extractor
 from ..inference.fast_mode import FastChoices
 from ..predictions.zero_shot import to_unit_length
-from ..probing.probe import BatchFactory, ModelProbe, ProbeResult, Shape
+from ..probing.probe import BatchFactory, ModelProbe, Shape
+from ..probing.probe_result import ProbeResult
 from ..stream import Stream, normalize_embeddings, split_outputs
 from .selection import OutputSelection, TracedOutputs
 
@@ -42,7 +42,7 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
     if selection.is_default or (structure.selects_layers and not selection.modules):
         return extractor
     streams = [_select_in_stream(extractor, stream, selection, device) for stream in extractor.streams]
-    # A family declares `tolerates_bf16` for its final embedding.
+    # A family declares `tolerates_bf16` only for its final embedding, so `fast` must keep the precision here.
     fast_values = {name: value for name, value in extractor.fast_choices.values.items() if name != "precision"}
     return extractor.changed(streams=streams, fast_choices=FastChoices(fast_values))
 
@@ -60,11 +60,11 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         is_normalized=stream.postprocess is normalize_embeddings,
         load_text_encoder=None,
     )
-    extractor.vf_get_host(stream).stream = selected  # it was created for the probe
+    extractor.vf_get_host(stream).stream = selected  # the probe has created the host with the original stream
     return selected
 
 
-class SelectionProbe(ModelProbe):
+class SelectionProbe(ModelProbe[TracedOutputs]):
     """Locates the selected tensors, and probes the model that returns them in place of its embedding."""
 
     def __init__(self, extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> None:
@@ -73,17 +73,20 @@ class SelectionProbe(ModelProbe):
         self._key_prefix = f"{stream.key}_" if len(extractor.streams) > 1 else ""
         self._traces: list[TracedOutputs] = []  # by input size
 
-    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
+    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, TracedOutputs]:
         from .token_pooling import SubmoduleReader
         from .tracing import ModelTrace
 
         trace = ModelTrace(model, make_batch, self.stream.model, self.stream.vf_structure).select(self._selection)
         self._with_shapes(self.stream, trace)  # refuses what cannot be pooled
-        return SubmoduleReader(model, [trace], self._selection, predicts=False), asdict(trace)
+        return SubmoduleReader(model, [trace], self._selection, predicts=False), trace
 
-    def report(self, result: ProbeResult) -> None:
+    def parse_details(self, values: dict[str, Any]) -> TracedOutputs:
+        return TracedOutputs.from_json(values)
+
+    def report(self, result: ProbeResult[TracedOutputs]) -> None:
         super().report(result)
-        trace = TracedOutputs.from_json(result.details)
+        trace = result.details
         self._traces.append(trace)
         if not trace.is_certain:
             cause = f"{self.stream.model} has no single map that is plainly pooled, so the last pooled tensor is saved"
@@ -94,7 +97,7 @@ class SelectionProbe(ModelProbe):
                 self.warn_once(doubt)
 
     def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
-        return self._with_shapes(stream, TracedOutputs.from_json(self.run(item_shape).details))
+        return self._with_shapes(stream, self.run(item_shape).details)
 
     def build_reader(self, checkpoint: Path) -> nn.Module:
         from .token_pooling import SubmoduleReader
@@ -103,7 +106,7 @@ class SelectionProbe(ModelProbe):
         return SubmoduleReader(model, self._traces, self._selection, predicts=self.stream.labels is not None)
 
     def postprocess(self, features: Array, item_shape: Shape) -> Array:
-        """Replaces the family's own, which is meant for its final embedding."""
+        """Replace the family's `postprocess`, which is meant for the final embedding. Only normalization is kept."""
         if self.stream.postprocess is not normalize_embeddings:
             return features
         stream = self.fit_to_items(self.stream, item_shape)
@@ -113,6 +116,7 @@ class SelectionProbe(ModelProbe):
         return np.concatenate(parts, axis=-1)
 
     def _with_shapes(self, stream: Stream, trace: TracedOutputs) -> Stream:
+        """Return the stream with the shapes that the traced tensors have after pooling."""
         selection = self._selection
         if not selection.saves_by_name(len(trace.names)):
             return stream.changed(embedding_shape=selection.get_shape(trace.layouts, stream.model))

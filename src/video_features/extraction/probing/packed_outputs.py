@@ -9,45 +9,59 @@ import torch
 from torch import Tensor, nn
 
 from ...errors import SettingsError
+from .probe_result import PackedLayout
 
 MAX_EXACT_INTEGER = 2**53  # in float64
 
 
 class PackedOutputs(nn.Module):
-    """Flattens and concatenates the tensors of a dictionary. With integers, the features are float64.
-
-    Attributes:
-        layout: After a pass, `parts` has the shape of each entry for one input, and `integers` the dtype of each entry
-            that has integers. A single tensor has no parts, and the key "".
-    """
+    """Flattens and concatenates the tensors of a dictionary. With integers, the features are float64."""
 
     def __init__(self, model: nn.Module, name: str) -> None:
         super().__init__()
         self.model = model
-        self.layout: dict[str, Any] = {}
+        self.layout = PackedLayout()
         self._name = name
 
     @property
     def keeps_float64(self) -> bool:
-        return bool(self.layout["integers"])
+        return bool(self.layout.integer_dtypes)
 
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
         features, logits = self.model(batch)
         tensors = self._select_tensors(features)
-        if any(tensor.is_complex() for tensor in tensors.values()):
-            raise SettingsError(f"{self._name} returns complex numbers", hints=["apply abs or torch.view_as_real"])
-        integers = {key: str(one.dtype).removeprefix("torch.") for key, one in tensors.items() if _is_integer(one)}
-        if integers:
-            tensors = {key: tensor.cpu().double() for key, tensor in tensors.items()}  # MPS has no float64
-        if any((tensors[key].abs() >= MAX_EXACT_INTEGER).any() for key in integers):
-            raise SettingsError(f"{self._name} returns integers of more than 53 bits", hints=["split them in two"])
+        integer_dtypes = self._find_integer_dtypes(tensors)
+        if integer_dtypes:
+            tensors = self._to_float64(tensors)
         is_single = isinstance(features, Tensor)
-        if not self.layout:
-            parts = {} if is_single else {key: list(tensor.shape[1:]) for key, tensor in tensors.items()}
-            self.layout.update(parts=parts, integers=integers)
+        if not self.layout.is_filled:
+            if not is_single:
+                self.layout.part_shapes = {key: list(tensor.shape[1:]) for key, tensor in tensors.items()}
+            self.layout.integer_dtypes = integer_dtypes
+            self.layout.is_filled = True
         if is_single:
             return tensors[""], logits
-        return torch.cat([tensors[key].reshape(len(tensors[key]), -1) for key in self.layout["parts"]], dim=1), logits
+        parts = [tensors[key] for key in self.layout.part_shapes]
+        return torch.cat([part.reshape(len(part), -1) for part in parts], dim=1), logits
+
+    def _find_integer_dtypes(self, tensors: Mapping[str, Tensor]) -> dict[str, str]:
+        """Return the dtype of each integer tensor. Raises SettingsError for complex numbers."""
+        dtypes = {}
+        for key, tensor in tensors.items():
+            if tensor.is_complex():
+                raise SettingsError(f"{self._name} returns complex numbers", hints=["apply abs or torch.view_as_real"])
+            if _is_integer(tensor):
+                dtypes[key] = str(tensor.dtype).removeprefix("torch.")
+        return dtypes
+
+    def _to_float64(self, tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:
+        """Convert all tensors. Raises SettingsError if the conversion could round an integer."""
+        converted = {}
+        for key, tensor in tensors.items():
+            converted[key] = tensor.cpu().double()  # MPS has no float64
+            if _is_integer(tensor) and (converted[key].abs() >= MAX_EXACT_INTEGER).any():
+                raise SettingsError(f"{self._name} returns integers of more than 53 bits", hints=["split them in two"])
+        return converted
 
     def _select_tensors(self, features: object) -> dict[str, Tensor]:
         hint = "wrap it in a module whose `forward` returns the tensor to save, or a dictionary of tensors"

@@ -6,20 +6,20 @@
     A and B    the same values as alone, unless the inputs of a batch affect each other
     B first    with a user's model built again: the same values, unless it has random weights or remembers A
 
-If the settings select submodules, up to three passes before these locate them: see `layers/tracing.py`.
+If the settings select submodules, up to three earlier passes locate the submodules: see `layers/tracing.py`.
 """
 
 from __future__ import annotations
 
 import logging
-import math
 import pickle
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, replace
-from typing import TYPE_CHECKING, Any
+from dataclasses import asdict, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic
 
 import numpy as np
 
@@ -37,6 +37,7 @@ from ..inference.batching import collate_crop
 from ..preprocessing.image_transform import ImageTransform
 from ..stream import Stream
 from .device_check import FRAME_HEIGHT, FRAME_WIDTH, TOLERANCE, make_test_item, measure_difference
+from .probe_result import Details, ProbeResult
 
 if TYPE_CHECKING:
     from torch import nn
@@ -46,39 +47,20 @@ log = logging.getLogger(__name__)
 Shape = tuple[int, ...]
 BatchFactory = Callable[..., Any]  # maps indices of test inputs to a new batch on the device
 
-# Before any video is open. A model whose transform keeps the aspect ratio may not accept all of these.
+# Tried in order, before any video is open. A model whose transform keeps the aspect ratio may reject some sizes.
 TEST_FRAME_SIZES = ((FRAME_HEIGHT, FRAME_WIDTH), (360, 640), (224, 224))
 NUM_INPUTS = 2
-ITEMS_PER_INPUT = 3  # a longer clip repeats them
+ITEMS_PER_INPUT = 3  # a longer clip repeats the items
 NUM_SAMPLED_VALUES = 16
 MAX_CHOSEN_SEED = 2**32  # unless a program sets a seed, PyTorch draws one of 53 or 64 bits
 TRANSFORM_REPEATS = 16
-TRANSFORM_REPEATS_IF_DRAWING = 256  # it draws random numbers, but an augmentation may apply to few inputs
+TRANSFORM_REPEATS_IF_DRAWING = 256  # if the transform draws random numbers: an augmentation may apply only rarely
 
 
-@dataclass(frozen=True)
-class ProbeResult:
-    """What a model does with inputs of one size. The fields are JSON values.
+class ModelProbe(ABC, Generic[Details]):
+    """Probes a separately built copy of a stream's model, so that the test inputs cannot affect the extraction.
 
-    Attributes:
-        shape: The shape of its features for one input.
-        samples: For each output, a few random projections of the features of the test inputs.
-        is_deterministic: Whether an input gives the same features again after another input, and in a new model.
-        is_batch_independent: Whether a batch gives the features of its inputs alone. False if a batch fails.
-        details: What `ModelProbe.prepare_model` has found.
-        hardware: The kind of CPU or GPU.
-    """
-
-    shape: Sequence[int]
-    samples: list[list[float]]
-    is_deterministic: bool
-    is_batch_independent: bool
-    details: dict[str, Any]
-    hardware: str
-
-
-class ModelProbe(ABC):
-    """Probes a stream's model. It builds a copy for that, so the model that extracts keeps no trace of it.
+    A subclass wraps the model so that it returns the features to save, and describes those features in its `Details`.
 
     Args:
         device: The setting `device`. Once the model is loaded, its own device applies.
@@ -92,7 +74,7 @@ class ModelProbe(ABC):
         self._device_name = device
         self._has_random_transform = False
         self._test_items: list[Array] = []
-        self._results: dict[Shape, ProbeResult] = {}
+        self._results: dict[Shape, ProbeResult[Details]] = {}
         self._warnings: set[str] = set()
 
     def attach(self) -> Stream:
@@ -107,30 +89,37 @@ class ModelProbe(ABC):
                 stream = self.fit_to_items(self.stream, shape)
             except SettingsError as error:
                 errors[shape] = error
-            else:
-                self.stream.vf_model_slot.probe = self
-                if self.stream.vf_model_slot.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
-                    self._check_transform(size)
-                return stream
-        raise next(iter(errors.values()))
+                continue
+            slot = self.stream.vf_model_slot
+            slot.probe = self
+            if slot.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
+                self._check_transform(size)
+            return stream
+        first_error = next(iter(errors.values()))
+        raise first_error
 
     @property
     def has_fixed_size(self) -> bool:
         """Whether the shapes at the test size are known to hold for all videos."""
+        if self._extractor.audio is not None:
+            return True
         transform = self.stream.preprocess
-        return self._extractor.audio is not None or (
-            isinstance(transform, ImageTransform) and bool(transform.output_size)
-        )
+        return isinstance(transform, ImageTransform) and bool(transform.output_size)
 
     @property
-    def test_result(self) -> ProbeResult:
+    def test_result(self) -> ProbeResult[Details]:
         """The result at the test size, which does not depend on any video."""
         return self._results[self._test_items[0].shape]
 
     @property
+    def has_integers(self) -> bool:
+        """Whether any saved output holds integers."""
+        return False
+
+    @property
     def needs_plain_pytorch(self) -> bool:
         """Whether a conversion or a CUDA graph would freeze the model's state, or round its integers."""
-        return not self.test_result.is_deterministic or bool(self.test_result.details.get("integers"))
+        return not self.test_result.is_deterministic or self.has_integers
 
     def create_signature(self) -> ModelSignature:
         result = self.test_result
@@ -138,9 +127,9 @@ class ModelProbe(ABC):
             return ModelSignature([], [], result.hardware)
         shapes = [list(self._test_items[0].shape), list(result.shape)]
         samples = result.samples if result.is_deterministic else []
-        return ModelSignature(shapes, samples, result.hardware, has_integers=bool(result.details.get("integers")))
+        return ModelSignature(shapes, samples, result.hardware, has_integers=self.has_integers)
 
-    def run(self, item_shape: Shape) -> ProbeResult:
+    def run(self, item_shape: Shape) -> ProbeResult[Details]:
         """Return the result for preprocessed items of this shape. Raises SettingsError if the model fails."""
         if self._extractor.audio is not None:  # the last window of every file may have another length
             item_shape = self._test_items[0].shape
@@ -164,10 +153,21 @@ class ModelProbe(ABC):
         return self.fit_to_items(stream, self._make_item(0, get_frame_size()).shape)
 
     @abstractmethod
-    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
-        """Return a wrapper that has the attribute `model` and gives the saved features, and `ProbeResult.details`."""
+    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, Details]:
+        """Return a wrapper that computes the features to save, and their details.
 
-    def report(self, result: ProbeResult) -> None:
+        The wrapper holds the model in its attribute `model`. It may fill in the details during its first forward pass.
+        """
+
+    @abstractmethod
+    def parse_details(self, values: dict[str, Any]) -> Details:
+        """Restore the details of a result from JSON."""
+
+    def split_features(self, features: Array, details: Details) -> list[Array]:
+        """Split a batch's features into the outputs that are compared separately, because their scales may differ."""
+        return [features]
+
+    def report(self, result: ProbeResult[Details]) -> None:
         """Warn about what a new result shows."""
         log.debug("The probe of %s found %s", self.stream.model, result)
         name = self.stream.model
@@ -196,7 +196,7 @@ class ModelProbe(ABC):
         before = pickle_random_states()
         for repeat in range(TRANSFORM_REPEATS_IF_DRAWING):
             if repeat == TRANSFORM_REPEATS and pickle_random_states() == before:
-                return
+                return  # the transform draws no random numbers, so further repeats would show nothing
             if not _agree(self._make_item(0, frame_size), self._test_items[0]):
                 self._has_random_transform = True
                 cause = "the transform is random or keeps a state, so features differ between runs"
@@ -204,32 +204,39 @@ class ModelProbe(ABC):
                 return
 
     def _make_item(self, index: int, frame_size: tuple[int, int]) -> Array:
-        """Return a preprocessed frame, audio excerpt or embedding."""
-        stream, num_samples = self.stream, count_test_samples(self._extractor)
-        has_frames = self._extractor.audio is None
-        item: Any
-        if stream.over is not None:
-            shape = stream.over.output_shape
-            shape = shape(*frame_size) if callable(shape) else shape
-            item = np.random.RandomState(index).normal(0, 1 + index, shape).astype(np.float32)
-        elif num_samples is None:
-            item = _make_frame(index, *frame_size)
-        else:
-            samples = make_test_item(index, has_frames=False, num_samples=num_samples) / (1 + index)
-            item = (_make_frame(index, *frame_size), samples) if has_frames else samples
+        """Return a preprocessed test item. Raises SettingsError if the transform fails."""
+        item = self._make_raw_item(index, frame_size)
         try:
-            return np.asarray(stream.preprocess(item))
+            return np.asarray(self.stream.preprocess(item))
         except VideoFeaturesError:
             raise
         except Exception as error:  # raised by the user's transform
-            cause = f"the transform of {stream.model} fails ({format_exception(error)})"
+            cause = f"the transform of {self.stream.model} fails ({format_exception(error)})"
             hint = "it gets uint8 arrays (H, W, 3), so start a torchvision transform with ToPILImage()"
+            has_frames = self._extractor.audio is None
             raise SettingsError(cause, hints=[hint] if has_frames else []) from error
 
-    def _load_or_measure(self, item_shape: Shape) -> ProbeResult:
+    def _make_raw_item(self, index: int, frame_size: tuple[int, int]) -> Any:
+        """Generate what `Stream.preprocess` takes: an embedding, a frame, audio samples, or a frame with its audio."""
+        if self.stream.over is not None:
+            shape = self.stream.over.output_shape
+            if callable(shape):
+                shape = shape(*frame_size)
+            return np.random.RandomState(index).normal(0, 1 + index, shape).astype(np.float32)
+        num_samples = count_test_samples(self._extractor)
+        if num_samples is None:
+            return _make_frame(index, *frame_size)
+        noise = make_test_item(index, has_frames=False, num_samples=num_samples)
+        samples = noise / (1 + index)  # each item is quieter than the previous item
+        if self._extractor.audio is not None:
+            return samples
+        return _make_frame(index, *frame_size), samples
+
+    def _load_or_measure(self, item_shape: Shape) -> ProbeResult[Details]:
+        """Read the result from the disk cache, or else run the model."""
         device = self.choose_device()
 
-        # No key covers all that a user's code reads, such as config files.
+        # The arguments only form the cache key. A user's model is never cached, because its code may read any file.
         @disk_cached("torch", unless=lambda *arguments: self.stream.vf_model_slot.is_custom)
         def probe_model(model_key: str, input_shape: list[int], device_type: str) -> dict[str, Any]:
             result = self._measure(self._make_inputs(item_shape), device)
@@ -239,14 +246,17 @@ class ModelProbe(ABC):
                 torch.cuda.empty_cache()  # worker processes need the memory
             return asdict(result)
 
-        return ProbeResult(**probe_model(self._model_key, [self.stream.window.size, *item_shape], device.type))
+        values = probe_model(self._model_key, [self.stream.window.size, *item_shape], device.type)
+        values["details"] = self.parse_details(values["details"])
+        return ProbeResult(**values)
 
     def choose_device(self) -> Device:
+        """Return the loaded model's device, or else the requested device if it is known to work here, or the CPU."""
         if hasattr(self._host, "runner"):
             return self._host.runner.device
         try:
             device = choose_device(self._device_name)
-        except SettingsError as error:  # only the workers of a cluster may have it
+        except SettingsError as error:  # only the workers of a cluster may have the device
             log.debug("Probing %s on the CPU: %s", self.stream.model, error)
             return CPU
         return CPU if device.is_provisional else device
@@ -261,62 +271,59 @@ class ModelProbe(ABC):
             inputs.append(collate_crop(stream, window, crop=0))
         return inputs
 
-    def _measure(self, inputs: Sequence[Any], device: Device) -> ProbeResult:
-        import torch
-
-        from ...runtimes.gpu_allocator import configure_allocator
-        from ...runtimes.pytorch import allow_tf32
-
-        def make_batch(*indices: int) -> Any:
-            rows = [inputs[index] for index in indices]
-            return stack_inputs(rows, lambda arrays: torch.from_numpy(np.stack(arrays)).contiguous().to(str(device)))
-
-        def build_model() -> nn.Module:
-            # A program that sets a seed gets the same random weights in every run.
-            is_seeded = torch.initial_seed() <= MAX_CHOSEN_SEED
-            with torch.random.fork_rng(devices=[], enabled=is_seeded), self._host.load_options.apply():
-                return self.stream.build_model(self._host.local_weights.path).eval()
-
-        configure_allocator(device)
-        with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:
-            hardware = torch.backends.cpu.get_cpu_capability() if device.type == "cpu" else device.type
-            if device.type == "cuda":
-                hardware = torch.cuda.get_device_name(device.index)
-                stack.enter_context(torch.cuda.device(device.index))
-                stack.enter_context(allow_tf32(False))
-            stack.enter_context(_fork_random_states())
-            model = build_model()
-            try:
+    def _measure(self, inputs: Sequence[Any], device: Device) -> ProbeResult[Details]:
+        """Build the model on the device, and run the passes that this module's docstring lists."""
+        make_batch = partial(_make_batch, inputs, device)
+        with _probing_on(device) as hardware:
+            model = self._build_model()
+            with self._explain_failure(inputs[0]):
                 with _fork_random_states(seed=0):
                     model, details = self.prepare_model(model.to(str(device)), make_batch)
-                    result, second = self._compare_passes(model, make_batch, details, hardware)
+                    result, second_features = self._compare_passes(model, make_batch, details, hardware)
                 is_test_size = not self._results
                 if result.is_deterministic and self.stream.vf_model_slot.is_custom and is_test_size:
                     with log_and_ignore(Exception, log, "Cannot build %s again", self.stream.model):
-                        del model.model  # two may not fit in memory
-                        model.model = build_model().to(str(device))
-                        with _fork_random_states(seed=1):
-                            second_again = self._compute_features(model, make_batch(1))
-                        result = replace(result, is_deterministic=_agree(second_again, second))
+                        rebuilt_features = self._run_rebuilt_model(model, make_batch, device)
+                        result = replace(result, is_deterministic=_agree(rebuilt_features, second_features))
                 return result
-            except VideoFeaturesError:
-                raise
-            except Exception as error:  # raised by the user's model
-                shapes = " and ".join(str((1, *leaf.shape)) for leaf in iter_leaves(inputs[0]))
-                cause = f"{self.stream.model} fails on a batch of shape {shapes} ({format_exception(error)})"
-                other_inputs = Hint("a module gets clips with {stack_size}, and audio with {sample_rate}")
-                hint = "check its transform, and that it accepts float32"
-                raise SettingsError(cause, hints=[hint, other_inputs]) from error
+
+    def _build_model(self) -> nn.Module:
+        import torch
+
+        # A program that sets a seed gets the same random weights in every run.
+        is_seeded = torch.initial_seed() <= MAX_CHOSEN_SEED
+        with torch.random.fork_rng(devices=[], enabled=is_seeded), self._host.load_options.apply():
+            return self.stream.build_model(self._host.local_weights.path).eval()
+
+    def _run_rebuilt_model(self, wrapper: nn.Module, make_batch: BatchFactory, device: Device) -> Array:
+        """Replace the wrapper's model with a newly built model, and return the features of the second input."""
+        del wrapper.model  # two models may not fit in memory
+        wrapper.model = self._build_model().to(str(device))
+        with _fork_random_states(seed=1):
+            return self._compute_features(wrapper, make_batch(1))
+
+    @contextmanager
+    def _explain_failure(self, test_input: Any) -> Iterator[None]:
+        """Turn an exception from the user's model into a SettingsError that gives the shape of the batch."""
+        try:
+            yield
+        except VideoFeaturesError:
+            raise
+        except Exception as error:
+            shapes = " and ".join(str((1, *leaf.shape)) for leaf in iter_leaves(test_input))
+            cause = f"{self.stream.model} fails on a batch of shape {shapes} ({format_exception(error)})"
+            other_inputs = Hint("a module gets clips with {stack_size}, and audio with {sample_rate}")
+            hint = "check its transform, and that it accepts float32"
+            raise SettingsError(cause, hints=[hint, other_inputs]) from error
 
     def _compare_passes(
-        self, model: nn.Module, make_batch: BatchFactory, details: dict[str, Any], hardware: str
-    ) -> tuple[ProbeResult, Array]:
-        """Return the result, and the features of the second input."""
+        self, model: nn.Module, make_batch: BatchFactory, details: Details, hardware: str
+    ) -> tuple[ProbeResult[Details], Array]:
+        """Run both test inputs alone and as one batch. Return the result, and the features of the second input."""
+        split = partial(self.split_features, details=details)
 
-        def split(features: Array) -> list[Array]:
-            """Outputs are compared separately, because their scales may differ."""
-            sizes = [math.prod(shape) for shape in details.get("parts", {}).values()]
-            return np.split(features, np.cumsum(sizes)[:-1], axis=1) if sizes else [features]
+        def all_outputs_agree(actual: Array, expected: Array) -> bool:
+            return all(map(_agree, split(actual), split(expected)))
 
         first, second, first_again = (self._compute_features(model, make_batch(index)) for index in (0, 1, 0))
         if first.ndim < 2 or len(first) != 1:
@@ -326,17 +333,53 @@ class ModelProbe(ABC):
             )
         try:
             together = self._compute_features(model, make_batch(0, 1))
-            is_batch_independent = all(map(_agree, split(together), split(np.concatenate([first, second]))))
+            is_batch_independent = all_outputs_agree(together, np.concatenate([first, second]))
         except Exception as error:  # raised by the user's model
             log.debug("%s fails on a batch of two inputs: %s", self.stream.model, format_exception(error))
             is_batch_independent = False
         samples = [_project(np.append(*pair)) for pair in zip(split(first), split(second), strict=True)]
-        is_deterministic = all(map(_agree, split(first_again), split(first)))
+        is_deterministic = all_outputs_agree(first_again, first)
         return ProbeResult(first.shape[1:], samples, is_deterministic, is_batch_independent, details, hardware), second
 
     def _compute_features(self, model: nn.Module, batch: Any) -> Array:
         features, _ = model(batch)
-        return np.array(features.float().numpy(force=True))  # a copy: the model may write to it again
+        return np.array(features.float().numpy(force=True))  # a copy: the model may reuse its output buffer
+
+
+def _make_batch(inputs: Sequence[Any], device: Device, *indices: int) -> Any:
+    """Stack the inputs at `indices` into a new batch on the device."""
+    import torch
+
+    selected = [inputs[index] for index in indices]
+    return stack_inputs(selected, lambda arrays: torch.from_numpy(np.stack(arrays)).contiguous().to(str(device)))
+
+
+@contextmanager
+def _probing_on(device: Device) -> Iterator[str]:
+    """Select the device, turn off gradients and TF32, and fork the random generators. Yield the hardware's name."""
+    import torch
+
+    from ...runtimes.gpu_allocator import configure_allocator
+    from ...runtimes.pytorch import allow_tf32
+
+    configure_allocator(device)
+    with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:
+        hardware = _describe_hardware(device)
+        if device.type == "cuda":
+            stack.enter_context(torch.cuda.device(device.index))
+            stack.enter_context(allow_tf32(False))
+        stack.enter_context(_fork_random_states())
+        yield hardware
+
+
+def _describe_hardware(device: Device) -> str:
+    import torch
+
+    if device.type == "cuda":
+        return torch.cuda.get_device_name(device.index)
+    if device.type == "cpu":
+        return torch.backends.cpu.get_cpu_capability()
+    return device.type
 
 
 @contextmanager
@@ -355,18 +398,18 @@ def _fork_random_states(seed: int | None = None) -> Iterator[None]:
 
 
 def _agree(actual: Array, expected: Array) -> bool:
-    """NaN is no difference here: the run reports it, if a video gives it too."""
+    """Compare within `TOLERANCE`. NaN counts as zero here; the run reports any NaN in the features of a real video."""
     return measure_difference(np.nan_to_num(actual), np.nan_to_num(expected)) <= TOLERANCE
 
 
 def _project(values: Array) -> list[float]:
-    """Return a few sums with fixed random weights, so that each value affects one of them."""
+    """Reduce the values to a few sums with fixed random weights. Each value contributes to exactly one sum."""
     weighted = np.nan_to_num(values) * np.random.RandomState(0).standard_normal(len(values))
     return [float(f"{block.sum():.6g}") for block in np.array_split(weighted, NUM_SAMPLED_VALUES)]
 
 
 def _make_frame(index: int, height: int, width: int) -> RGB:
-    """Return colored tiles. Each frame is brighter than the one before, so that even their means differ."""
+    """Return colored tiles. Each frame is brighter than the previous frame, so that even their means differ."""
     brightest = 256 * (index + 1) // (NUM_INPUTS * ITEMS_PER_INPUT)
     tiles = np.random.RandomState(index).randint(0, brightest, (15, 20, 3), np.uint8)  # the same in every NumPy
     return _resize_nearest(tiles, (height, width, 3))

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import logging
+import math
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
+
 from ...errors import SettingsError
 from ...messages import Message
+from ...runtimes.base import Array
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
 from ..extractor import Extractor, has_local_weights
 from ..layers.selected_streams import RESERVED_KEYS
 from ..stream import UNKNOWN_SHAPE, Stream
 from .probe import BatchFactory, ModelProbe, Shape
+from .probe_result import PackedLayout
 
 if TYPE_CHECKING:
     from torch import nn
@@ -23,7 +28,13 @@ log = logging.getLogger(__name__)
 
 
 def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool = False) -> Extractor:
-    """Replace each UNKNOWN_SHAPE. Raises SettingsError if the model fails. A dry run downloads only for a shape."""
+    """Probe the streams whose shape is UNKNOWN_SHAPE, and the user's models that are not probed yet.
+
+    A dry run downloads weights only if it needs them to find a shape.
+
+    Raises:
+        SettingsError: A model whose shape is unknown fails on the test inputs.
+    """
     streams = []
     for stream in extractor.streams:
         slot = stream.vf_model_slot
@@ -47,38 +58,53 @@ def _probe_declared(extractor: Extractor, stream: Stream, device: str | None) ->
         return stream
     try:
         return _OutputProbe(extractor, stream, device).attach()
-    except SettingsError as error:  # it may need real faces, or a GPU that only the workers have
+    except SettingsError as error:  # the model may need real faces, or a GPU that only the workers have
         log.warning(Message("{} runs without the checks on generated inputs: {}", stream.model, error))
         return stream
 
 
-class _OutputProbe(ModelProbe):
-    """Its `details` are the `PackedOutputs.layout`."""
+class _OutputProbe(ModelProbe[PackedLayout]):
+    """Probes a model's own output, which is a tensor or a dictionary of tensors."""
 
     def attach(self) -> Stream:
+        """Probe the model. If it returns a dictionary or integers, make the stream wrap it in `PackedOutputs`."""
         stream = super().attach()
         layout = self.test_result.details
-        for name in layout["parts"]:
+        for name in layout.part_shapes:
             if name in RESERVED_KEYS or not re.fullmatch(r"\w[\w.-]*", name):
                 cause = f"{stream.model} returns the key {name!r}, which is reserved or cannot be part of a file name"
                 raise SettingsError(cause, hints=["rename it"])
-        if not layout["parts"] and not layout["integers"]:
+        if not layout.part_shapes and not layout.integer_dtypes:
             return stream
-        dtypes = {self._to_key(name): dtype for name, dtype in layout["integers"].items()}
+        dtypes = {self._to_key(name): dtype for name, dtype in layout.integer_dtypes.items()}
         if dtypes and self._takes_means():
             self.warn_once(f"the integers of {stream.model} are averaged over each time step, and saved as floats")
             dtypes = {}
         self._host.stream = stream.changed(build_model=self._build_packed, vf_integer_dtypes=dtypes)
         return self._host.stream
 
-    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, dict[str, Any]]:
+    @property
+    def has_integers(self) -> bool:
+        return bool(self.test_result.details.integer_dtypes)
+
+    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, PackedLayout]:
         from .packed_outputs import PackedOutputs
 
         packed = PackedOutputs(model, self.stream.model)
         return packed, packed.layout
 
+    def parse_details(self, values: dict[str, Any]) -> PackedLayout:
+        return PackedLayout(**values)
+
+    def split_features(self, features: Array, details: PackedLayout) -> list[Array]:
+        if not details.part_shapes:
+            return [features]
+        part_ends = np.cumsum([math.prod(shape) for shape in details.part_shapes.values()])
+        return np.split(features, part_ends[:-1], axis=1)
+
     def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
-        parts = {self._to_key(name): tuple(shape) for name, shape in self.run(item_shape).details["parts"].items()}
+        layout = self.run(item_shape).details
+        parts = {self._to_key(name): tuple(shape) for name, shape in layout.part_shapes.items()}
         return super().fit_to_items(stream, item_shape).changed(vf_parts=parts or stream.vf_parts)
 
     def _build_packed(self, checkpoint: Path) -> nn.Module:

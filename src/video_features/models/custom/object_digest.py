@@ -1,6 +1,6 @@
 """A digest of the code and data of a Python object, which is the same in every process.
 
-A pickle would not do: it has memory addresses of tensors and the numbers of notebook cells, but no code.
+Hashing a pickle would not work: a pickle has memory addresses of tensors and numbers of notebook cells, but no code.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any
 import numpy as np
 
 from ...extraction.extractor import Extractor
+from ...extraction.stream import ModelSlot
 from .base import ModelIdentity, is_library_path
 from .model_file import hash_module_files
 from .run_state import Container, read_original_entries
@@ -27,7 +28,7 @@ from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
 log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
-CYCLE = b"cycle"  # stands for an object within its own parts
+CYCLE = b"cycle"  # the digest of an object where it refers to itself, directly or indirectly
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 EntryReader = Callable[[Container], dict[Any, Any]]
@@ -51,7 +52,7 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
 
 
 def list_module_parts(model: Any) -> dict[str, object]:
-    """Return a module's tensors and attributes by name. The attributes of a library's layer are one part together."""
+    """Return a module's tensors and attributes by name. All attributes of a library's layer form a single part."""
     import torch
 
     parts: dict[str, object] = dict(model.state_dict(keep_vars=True))
@@ -72,7 +73,7 @@ def list_module_parts(model: Any) -> dict[str, object]:
 
 class _ObjectHasher:
     def __init__(self) -> None:
-        self.containers: dict[int, Container] = {}  # the mutable ones that were read, by id
+        self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         self._seen: dict[int, tuple[object, bytes]] = {}  # holds the objects, so that no id is used again
 
     def hash(self, value: Any) -> bytes:
@@ -108,6 +109,7 @@ class _ObjectHasher:
         return read_original_entries(container)
 
     def _list_parts(self, value: Any) -> list[Any]:
+        """Return the values whose digests make up the digest of `value`."""
         if isinstance(value, list):
             return list(self._read(value).values())
         if isinstance(value, tuple):
@@ -135,17 +137,19 @@ class _ObjectHasher:
         return _list_instance_parts(value, self._read)
 
     def _list_class_parts(self, cls: type) -> list[Any]:
+        """A library's class counts by its name. A user's class counts by its bases and members."""
         if _is_library_class(cls):
             return [cls.__qualname__]
-        # Python adds attributes such as `__slotnames__` when a class is used.
+        # Skip dunder attributes other than methods: Python adds some, such as `__slotnames__`, when a class is used.
         members = {
             name: item
             for name, item in self._read(cls).items()
             if not name.startswith("__") or inspect.isfunction(item)
         }
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
+            # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.
             stable = make_stable_dataclass(cls)
-            self._seen[id(stable)] = stable, CYCLE  # its methods refer to it, as the originals do to `cls`
+            self._seen[id(stable)] = stable, CYCLE  # the new methods refer to `stable`, as the originals refer to `cls`
             members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
             members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
         return [cls.__bases__, sorted(members.items())]
@@ -162,6 +166,7 @@ def _is_generated(member: object) -> bool:
 
 
 def _list_function_parts(function: FunctionType, read: EntryReader) -> list[Any]:
+    """A library's function counts by name and closure. A user's function also counts by its code and what it uses."""
     captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
     if is_library_path(code.co_filename):
@@ -185,19 +190,10 @@ def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
 
 
 def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
-    torch = sys.modules.get("torch")
-    if torch is not None and isinstance(value, torch.Tensor):
-        dense = value.dequantize() if value.is_quantized else value.detach().to_dense()
-        data = dense.cpu().contiguous().reshape(-1).view(torch.uint8).numpy()
-        return [str(value.dtype), tuple(value.shape), hashlib.sha256(data).digest()]
-    if torch is not None and isinstance(value, torch.jit.ScriptModule):
-        return [getattr(value, "code", ""), value.state_dict(), list(value.children())]
-    if torch is not None and isinstance(value, torch.fx.GraphModule):  # its graph may have tensors without data
-        constants = {name: item for name, item in vars(value).items() if isinstance(item, torch.Tensor)}
-        state = _get_module_state(vars(value))
-        return [type(value).forward, constants, [state[name] for name in MODULE_TABLES]]
-    if torch is not None and isinstance(value, torch.nn.Module):
-        return [type(value), _get_module_state(read(vars(value)))]
+    """Return the parts of a tensor, a module or an array, or else what pickle would save of the object."""
+    torch = sys.modules.get("torch")  # unless PyTorch is imported, there are no tensors or modules
+    if torch is not None and isinstance(value, torch.Tensor | torch.nn.Module):
+        return _list_pytorch_parts(value, read)
     if isinstance(value, np.ndarray) and not value.dtype.hasobject:
         return [str(value.dtype), value.shape, hashlib.sha256(value.tobytes()).digest()]
     try:
@@ -205,20 +201,60 @@ def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
     except Exception as error:  # such as a lock or an open file
         log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
         return [type(value)]
+    reduced = _stabilize_reduced(value, reduced, read)
+    wrapped = getattr(value, "__wrapped__", None)  # a function under `functools.cache` reduces to only its name
+    return [type(value), reduced, wrapped]
+
+
+def _list_pytorch_parts(value: Any, read: EntryReader) -> list[Any]:
+    """Return the parts of a tensor, or of any kind of `nn.Module`."""
+    import torch
+
+    if isinstance(value, torch.Tensor):
+        dense = value.dequantize() if value.is_quantized else value.detach().to_dense()
+        data = dense.cpu().contiguous().reshape(-1).view(torch.uint8).numpy()
+        return [str(value.dtype), tuple(value.shape), hashlib.sha256(data.data).digest()]
+    if isinstance(value, torch.jit.ScriptModule):
+        return [getattr(value, "code", ""), value.state_dict(), list(value.children())]
+    if isinstance(value, torch.fx.GraphModule):  # its graph may have tensors without data
+        constants = {name: item for name, item in vars(value).items() if isinstance(item, torch.Tensor)}
+        state = _get_module_state(vars(value))
+        return [type(value).forward, constants, [state[name] for name in MODULE_TABLES]]
+    return [type(value), _get_module_state(read(vars(value)))]
+
+
+def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
+    """Undo the effects of forward passes and of our later releases on the result of `value.__reduce_ex__`.
+
+    `reduced` is a tuple (constructor, arguments, state, …), in which the state is optional, or the name of a global.
+    """
     if isinstance(value, Extractor) and value.vf_loader is not None:
         restore, (feature, pickled_settings, *_) = reduced  # further arguments do not affect the extractor's values
         reduced = (restore, (feature, pickled_settings))
     attributes = getattr(value, "__dict__", None)
-    had_no_attributes = isinstance(attributes, dict) and not read(attributes)
-    if had_no_attributes and attributes and reduced[2:3] == (attributes,):
-        reduced = (*reduced[:2], None, *reduced[3:])  # as before a forward pass gave it some
-    if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":
-        reduced = (*reduced[:2], get_stable_state(value), *reduced[3:])
-    return [type(value), reduced, getattr(value, "__wrapped__", None)]  # `functools.cache` reduces to a name
+    was_empty_before_passes = isinstance(attributes, dict) and not read(attributes)
+    if was_empty_before_passes and attributes and _has_state(reduced, attributes):
+        reduced = _with_state(reduced, None)
+    if isinstance(value, ModelSlot):  # part of every `Stream`; saved digests cover an attribute that it had in 0.4.0
+        return _with_state(reduced, {"legacy_verdicts": {}, **read(vars(value))})
+    if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`
+        return _with_state(reduced, get_stable_state(value))
+    return reduced
+
+
+def _has_state(reduced: Any, state: object) -> bool:
+    return bool(reduced[2:3] == (state,))
+
+
+def _with_state(reduced: tuple[Any, ...], state: object) -> tuple[Any, ...]:
+    return (*reduced[:2], state, *reduced[3:])
 
 
 def _get_module_state(attributes: Mapping[str, Any]) -> dict[str, Any]:
-    """Leave out PyTorch's bookkeeping: hooks are keyed by a counter of the process, and its versions add tables."""
+    """Return a module's attributes without PyTorch's bookkeeping.
+
+    The keys of hooks come from a process-wide counter, and new versions of PyTorch add further tables of hooks.
+    """
     state = {}
     for name, value in attributes.items():
         if name in ("_forward_hooks", "_forward_pre_hooks"):
