@@ -30,7 +30,7 @@ class IgnoredColumnCheck:
             self._rows.popitem(last=False)
         if first is cells:
             return
-        # As text, since a cell may be NaN or an array.
+        # Compare the cells as text, since a cell may be NaN or an array.
         different = [name for name in cells if name != "id" and str(cells[name]) != str(first.get(name))]
         if different:
             self._has_warned = True

@@ -42,8 +42,8 @@ def open_video(
             `Video` from `read_list`.
         source_fps: Frames per second of a folder of images or an array.
         start_seconds: The start of the time range to read. By default, the start of the source.
-        end_seconds: Its end. By default, the end of the source.
-        colors: The matrix that converts YUV to RGB: the one that the video is tagged with, or always BT.601.
+        end_seconds: The end of the time range. By default, the end of the source.
+        colors: Whether YUV is converted to RGB with the video's tagged matrix, or always with BT.601.
         memory_limit: The largest array that one call may return, such as "4GB". By default, a quarter of the
             machine's memory.
         **settings: Other settings of decoding, such as `video_stream`, `box`, `tone_map` and `channels`.

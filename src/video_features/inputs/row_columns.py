@@ -1,4 +1,4 @@
-"""The other cells of a video's row in a list, and the digests that tie an output to those that its model has read."""
+"""Tracks which cells of a video's row a model reads, and hashes those cells so that a rerun detects changes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ ABSENT = ""  # in place of a digest: the row has no such column
 
 
 class UnknownCells(dict[str, Any]):
-    """Stands for the cells of a video from the run log, which does not keep them."""
+    """A placeholder for the cells of a video that comes from the run log. The log does not store cells."""
 
 
 class RowColumns(Mapping[str, Any]):
-    """A read-only row that notes which columns are looked up, including those that it lacks."""
+    """A read-only row that records which columns are looked up, even if they do not exist."""
 
     def __init__(self, cells: Mapping[str, Any] | None) -> None:
         self._cells = {} if cells is None else cells
@@ -65,7 +65,7 @@ def hash_cells(cells: Mapping[str, Any] | None) -> dict[str, str]:
 
 
 def list_changed_columns(read: Mapping[str, str] | None, cells: Mapping[str, Any] | None) -> list[str]:
-    """Compare the digests that are saved with an output with those of a row as it is now."""
+    """Return the columns whose current `cells` differ from the digests `read`, which were saved with an output."""
     if not read:
         return []
     current = hash_cells(cells)

@@ -73,19 +73,30 @@ def read_segment_table(
     entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut))
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
-    spellings: list[dict[str, str]] = [{} for _ in records]  # of cells that would be written differently, as 0.10
-    for name in {name for record in records for name in record} - {"id"}:
-        cells = [record.get(name) for record in records]
-        values = _type_text_column(name, cells) if is_untyped else _type_mixed_column(name, cells)
-        for record, written_as, cell, value in zip(records, spellings, cells, values, strict=True):
-            if name in record:
-                record[name] = value
-            if isinstance(cell, str) and not isinstance(value, str) and cell.strip() != _format_value(value):
-                written_as[name] = cell.strip()
+    spellings = _type_columns(records, is_untyped=is_untyped)
     return SegmentTable(
         SegmentRow(video.path, video.start_seconds, video.end_seconds, record, written_as=written_as)
         for (video, _), record, written_as in zip(entries, records, spellings, strict=True)
     )
+
+
+def _type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[dict[str, str]]:
+    """Convert the cells of all rows to typed values, in place.
+
+    Returns:
+        For each row, the original text of the cells that would be written back differently, such as 0.10.
+    """
+    spellings: list[dict[str, str]] = [{} for _ in records]
+    for name in {name for record in records for name in record} - {"id"}:
+        cells: list[Any] = [record.get(name) for record in records]
+        values = _type_text_column(name, cells) if is_untyped else _type_mixed_column(name, cells)
+        for record, written_as, cell, value in zip(records, spellings, cells, values, strict=True):
+            if name in record:
+                record[name] = value
+            was_converted = isinstance(cell, str) and not isinstance(value, str)
+            if was_converted and cell.strip() != _format_value(value):
+                written_as[name] = cell.strip()
+    return spellings
 
 
 def is_missing_cell(column: str, value: Any) -> bool:
@@ -118,7 +129,7 @@ def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
 
 
 def _is_missing_marker(cell: Any) -> bool:
-    """An empty cell of a text column stays an empty string, which `is_missing_cell` recognizes too."""
+    """Return whether a cell is a marker such as `NA`. An empty cell is not a marker, and stays an empty string."""
     return cell != "" and is_missing(cell) and not isinstance(cell, TextCell)
 
 
@@ -141,7 +152,7 @@ def _parse_uniform(cells: Sequence[Any]) -> list[Any] | None:
         values.append(value)
     types = {type(value) for value in values if value is not None}
     if types == {int} and any(isinstance(cell, str) and ZERO_PADDED.fullmatch(cell) for cell in cells):
-        return None
+        return None  # IDs such as 007 stay text
     if types == {int, float}:
         return [None if value is None else float(value) for value in values]
     return values if len(types) <= 1 else None
@@ -152,7 +163,7 @@ def _to_text(cell: str) -> str:
 
 
 def _format_value(value: Any) -> str:
-    """Return the text that writers give a value. JSON has no infinity, so neither has `cut`'s journal."""
+    """Return the text that table writers give a value. Infinity counts as empty, because JSON cannot store it."""
     return "" if value in (None, math.inf, -math.inf) else str(value)
 
 
@@ -200,7 +211,10 @@ class SegmentFile:
                 raise SettingsError(Message("{segments}: {}", error, segments=self._file)) from None
 
     def _match(self, files: Sequence[SavedVideo]) -> dict[str, Match]:
-        """Match the names that may mean these files. In some datasets, every file is named `video.mp4`."""
+        """Match the table's names against these files, considering only names with the same stem.
+
+        In some datasets, every file is named `video.mp4`, so the names are also narrowed down by folder if possible.
+        """
         names = set[str]()
         for file in files:
             stems = {stem for path in (file.path, *file.former_paths) for stem in list_stems(path)}
@@ -215,7 +229,7 @@ class SegmentFile:
         return VideoNames(files).match_all(sorted(names))
 
     def _match_source(self, source: MediaSource) -> dict[str, Match]:
-        """Match a video by its own path or, if the table lacks that, by the other paths that lead to the same file."""
+        """Match the table's names against a video: by its given path, then by its real path, then by links to it."""
         address = display_location(source.identity.address)
         matches = self._match([describe_file(address, source.location)])
         target = describe_file(canonical_location(address))
@@ -236,18 +250,27 @@ class SegmentFile:
 
     def get_segments(self, source: MediaSource) -> list[Segment]:
         """Return a video's segments. Raises MediaError if the file has none for it, or is ambiguous."""
-        path = PurePath(source.location)
         if self.is_label_file:
-            if self.fits_any_video or {path.name, path.stem} & {*video_stems(self._file)}:
-                return [segment for segments in self._segments.values() for segment in segments]
-            raise MediaError(
-                Message(
-                    "{}: {segments} names no video, so among several it applies only to the one with the same stem",
-                    source.location,
-                    segments=self._file,
-                ),
-                hints=["give this video alone, or use a table with a path column"],
-            )
+            return self._get_label_segments(source)
+        return self._get_table_segments(source)
+
+    def _get_label_segments(self, source: MediaSource) -> list[Segment]:
+        """Return all segments of the label file, after checking that it belongs to this video."""
+        path = PurePath(source.location)
+        stems = video_stems(self._file)
+        if self.fits_any_video or path.name in stems or path.stem in stems:
+            return [segment for segments in self._segments.values() for segment in segments]
+        raise MediaError(
+            Message(
+                "{}: {segments} names no video, so among several it applies only to the one with the same stem",
+                source.location,
+                segments=self._file,
+            ),
+            hints=["give this video alone, or use a table with a path column"],
+        )
+
+    def _get_table_segments(self, source: MediaSource) -> list[Segment]:
+        """Return the segments of the rows that name this video. A foreign name shares only the end of its path."""
         matches = self._match_source(source)
         names = [name for name, match in matches.items() if match.videos]
         foreign = [display_location(name) for name in names if matches[name].is_foreign]
@@ -276,6 +299,7 @@ class SegmentFile:
         )
 
     def _fit_to_clip(self, name: str, segment: Segment, source: MediaSource) -> Segment:
+        """Return the segment, or the entire video if the file is already cut to that segment."""
         duration = get_duration(source)
         if not may_be_precut(segment, duration):
             return segment

@@ -85,7 +85,7 @@ log = logging.getLogger(__name__)
 
 TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
-ASSUMED_DURATION_SECONDS = 12 * 3600  # of a video that declares none: half of the range of timecodes
+ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration; timecodes wrap after 24 hours
 PRECUT_MESSAGE = Message(
     "some files are already cut: they are as long as their ranges, which pass their ends, so each is read whole",
     hints=[Hint("{precut} states this for all rows", precut=True)],
@@ -151,7 +151,7 @@ def iter_list(
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read.
 
-    `uses_columns` is whether a model may read `Video.columns`, if that is known. With False, they are not kept.
+    `uses_columns` says whether a model may read `Video.columns`; None means unknown. False drops the columns.
     """
     name = os.fspath(file)
     if not name.strip():
@@ -341,7 +341,11 @@ class _ListReader:
         return map(_drop_range, entries) if self._precut else entries
 
     def _detect_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
-        """Stream the entries, until one needs the entire table to decide whether its file is already cut."""
+        """Drop the time range of each entry whose file is already cut to that range.
+
+        Entries are streamed up to the first file that may be cut. The decision needs all rows, so the remaining
+        entries are buffered.
+        """
         detector = self._detector
         waiting: list[_Entry] = []
         for entry in entries:
@@ -368,7 +372,11 @@ class _ListReader:
             )
 
     def _follow_moves(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
-        """Stream the entries, until one needs the entire table to find its video."""
+        """Update the paths of videos that are found in another folder under `video_root`.
+
+        Entries are streamed up to the first video that may have moved. The search needs all rows, so the remaining
+        entries are buffered.
+        """
         for entry in entries:
             if self._root is None or not self._root.may_have_moved(entry.video.path):
                 yield entry
@@ -379,32 +387,33 @@ class _ListReader:
                 yield _Entry(replace(video, source=moved.get(video.path, video.path)), row, columns)
 
     def _parse_rows(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
-        """The roles of the columns are inferred from the first rows."""
+        """Convert rows to entries, after rewriting the tables of LeRobot, BORIS and Charades as plain segments."""
         if not self.fields:
             rows = convert_episodes(rows, self._file, None if self._root is None else self._root.text)
         boris = BorisConverter(lambda row, column: self._find_path({"path": column}, row.cells), self._warn)
         rows = unpack_ranges(boris.convert(self._skip_repeated_headers(rows)), self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
-            sample = list(islice(group, sample_size))
-            columns = None
-            for row in chain(sample, group):
-                try:
-                    nested = find_nested_column(row.cells)
-                    if nested and self._needs_times:
-                        raise SettingsError(f"time ranges nested in {nested!r} are not supported; {CONVERT_HINT}")
-                    if columns is None:
-                        columns = self._assign_columns([row.cells for row in sample])
-                        time_columns = [columns[role] for role in TIME_ROLES & columns.keys()]
-                        texts = [cell_text(row.cells[name]) for row in sample for name in time_columns]
-                        has_commas = any(re.search(r"\d,\d", text) for text in texts)
-                        self._has_decimal_commas = row.separator == ";" and has_commas
-                    video = self._to_video(columns, row)
-                except SettingsError as error:
-                    raise SettingsError(Message("{}: {}", row.place, error)) from None
-                if nested:  # as in ActivityNet's annotations, whose features cover entire videos
-                    self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
-                yield _Entry(video, row, columns)
+            yield from self._parse_group(group, sample_size)
+
+    def _parse_group(self, rows: Iterator[TableRow], sample_size: int) -> Iterator[_Entry]:
+        """Convert rows that have the same columns. The columns' roles are inferred from the first rows."""
+        sample = list(islice(rows, sample_size))
+        columns = None
+        for row in chain(sample, rows):
+            try:
+                nested = find_nested_column(row.cells)
+                if nested and self._needs_times:
+                    raise SettingsError(f"time ranges nested in {nested!r} are not supported; {CONVERT_HINT}")
+                if columns is None:
+                    columns = self._assign_columns([sampled.cells for sampled in sample])
+                    self._has_decimal_commas = _uses_decimal_commas(sample, columns)
+                video = self._to_video(columns, row)
+            except SettingsError as error:
+                raise SettingsError(Message("{}: {}", row.place, error)) from None
+            if nested:  # as in ActivityNet's annotations, whose features cover entire videos
+                self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
+            yield _Entry(video, row, columns)
 
     def _skip_repeated_headers(self, rows: Iterable[TableRow]) -> Iterator[TableRow]:
         for row in rows:
@@ -414,7 +423,7 @@ class _ListReader:
                 yield row
 
     def _find_labeled_video(self, names: Iterable[str]) -> str:
-        """Return the video of a table without a path column: the one with the same stem."""
+        """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv."""
         stems = video_stems(self._file)
         remedy = ""
         if is_label_table(names):
@@ -439,37 +448,39 @@ class _ListReader:
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
         """Return {role: column}, warning if more of each video will be read than the user may expect."""
-        fields = self.fields
-        columns = assign_columns(rows, has_root=self.has_root, fields=fields)
-        if "path" not in columns and (not fields or is_label_table(rows[0])):
-            self._labeled_video = self._labeled_video or self._find_labeled_video(rows[0])
-        path = columns.get("path", "path")
-        folder = next((name for name in rows[0] if column_words(name) & {"folder", "dir", "directory"}), None)
-        is_bare_name = "path" in columns and column_words(path) != {"path"} and "/" not in cell_text(rows[0][path])
-        if folder and is_bare_name and not fields:
-            pattern = f"{{{folder}}}/{{{path}}}"
-            raise SettingsError(
-                f"{folder!r} may be the folder of {path!r}",
-                hints=[either(Hint("give {} as {video_root}", pattern), "remove it")],
-            )
-        if TIME_ROLES & set(map(column_role, fields)) and self._precut is not False:
+        columns = assign_columns(rows, has_root=self.has_root, fields=self.fields)
+        if "path" in columns:
+            if not self.fields:
+                _check_no_folder_column(rows[0], columns["path"])
+        elif not self._labeled_video:
+            pattern_names_videos = bool(self.fields) and not is_label_table(rows[0])
+            if not pattern_names_videos:
+                self._labeled_video = self._find_labeled_video(rows[0])
+
+        pattern_has_times = any(column_role(field) in TIME_ROLES for field in self.fields)
+        if pattern_has_times and self._precut is not False:
             self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
             return {role: name for role, name in columns.items() if role in ("path", "id")}
-        if "start" in columns and {"end", "length"} & columns.keys():
+        return self._complete_time_columns(rows, columns)
+
+    def _complete_time_columns(self, rows: list[dict[str, Any]], columns: dict[str, str]) -> dict[str, str]:
+        """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
+        if "start" in columns and ("end" in columns or "length" in columns):
             return columns
-        pair, unknown = inspect_other_columns(rows, columns)
+        range_column, unknown = inspect_other_columns(rows, columns)
         if "start" in columns and not self._precut:
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(
                 Message("no end or duration column, so each segment extends to the end of its video", hints=hints)
             )
-        if unknown and not pair and not self._uses_columns:
+        if range_column:
+            return columns | {"start": range_column, "end": range_column}
+        if unknown and not self._uses_columns:
             self._warn(f"ignoring unknown columns: {', '.join(unknown)} (for segments: start_seconds, end_seconds)")
-        if pair:
-            columns["start"] = columns["end"] = pair
         return columns
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
+        """Build a row's video from its path, times and ID. `columns` is {role: column}."""
         path = self._find_path(columns, row.cells)
         name = _read_id(row, columns["id"], path) if "id" in columns else ""
         if not (path + name).isascii():
@@ -507,6 +518,11 @@ class _ListReader:
             raise SettingsError(f"{path} is also the name of a column; if this is a list, add the header line `path`")
         if self._root is not None:
             return self._root.join(path)
+        self._check_names_file(path, column)
+        return path
+
+    def _check_names_file(self, path: str, column: str) -> None:
+        """Raise SettingsError if a path cell holds a web page or a bare video ID, which cannot be opened."""
         if VIDEO_PAGE_URL.match(path):
             raise SettingsError(f"{path} is a web page, not a file; list the paths of the files instead")
         is_name = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
@@ -516,55 +532,65 @@ class _ListReader:
                 "give the location of the files: {video_root}, or a pattern such as {}", pattern, video_root="videos"
             )
             raise SettingsError(f"{path} is the name of a video, not a file", hints=[hint])
-        return path
 
     def _parse_times(self, columns: dict[str, str], row: TableRow, path: str) -> tuple[float | None, float | None]:
         """Return a row's start and end in seconds, each None if absent."""
-        cells = {role: row.cells[name] for role, name in columns.items() if role in TIME_ROLES}
-        if columns.get("start", "") == columns.get("end") and cell_value(cells["start"]):  # both in one cell
-            pair = parse_time_pair(cells["start"])
-            if pair is None:
-                name, cell = columns["start"], cells["start"]
-                raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {cell!r}")
-            cells = {"start": pair[0], "end": pair[1]}
+        cells = _get_time_cells(row, columns)
         fps = self._fps
         if "fps" in columns:
-            fps = parse_cell_fps(row.cells[columns["fps"]]) or fps
-        if cell_value(cells.get("end")):
-            cells.pop("length", None)
-        check_units({columns[role]: cell for role, cell in cells.items() if cell_value(cell)})
+            fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
+        times = self._convert_times(cells, columns, row, path, fps) if cells else {}
+        if "path" not in columns and self.is_label_file and not times:
+            raise SettingsError("this row has neither a start nor an end; remove it")
+        start, end = times.get("start"), times.get("end")
+        if "length" in times:
+            if start is not None:
+                end = start + times["length"]
+            elif "end" not in columns:  # if both the start and the end are empty, the row means the entire video
+                end = times["length"]
+        self._check_missing_times(row, columns, start, end)
+        return _to_float(start), _to_float(end)
+
+    def _convert_times(
+        self, cells: dict[str, Any], columns: dict[str, str], row: TableRow, path: str, fps: Decimal | None
+    ) -> dict[str, Decimal]:
+        """Convert {role: cell} to {role: seconds from the start of the video at `path`}."""
+        check_units({columns[role]: cell for role, cell in cells.items()})
         timecodes = {}
         for role in ("start", "end"):
             if timecode := parse_cell_timecode(cells.get(role)):
                 timecodes[role] = timecode
         if fps and timecodes:
-            cells |= self._origins.to_elapsed(timecodes, path, row, fps)
-        times = {role: self._to_seconds(columns[role], cell, fps) for role, cell in cells.items() if cell_value(cell)}
-        if "length" in times and "end" not in times and ("start" in times or "end" not in cells):
-            times["end"] = times.get("start", Decimal(0)) + times["length"]
-        start, end = times.get("start"), times.get("end")
-        if "path" not in columns and self.is_label_file and not times:
-            raise SettingsError("this row has neither a start nor an end; remove it")
-        self._check_missing_times(row, columns, start, end)
-        return None if start is None else float(start), None if end is None else float(end)
+            cells = cells | self._origins.to_elapsed(timecodes, path, row, fps)
+        return {role: self._to_seconds(columns[role], cell, fps) for role, cell in cells.items()}
 
     def _check_missing_times(
         self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
     ) -> None:
         """Warn where a missing time makes a segment longer. An empty end is the usual way to say "to the end"."""
         self._seen_roles |= TIME_ROLES & columns.keys()
-        if self._needs_times and not self._seen_roles and len(row.cells) > 1:
-            raise SettingsError(f"no start or end column among {short_repr(', '.join(row.cells))}; {CONVERT_HINT}")
-        for role, time, instead in (("start", start, "start at 0 s"), ("end", end, "extend to the end of the video")):
-            if time is None and role in self._seen_roles - self._reported_roles:
-                name = columns.get(role, role)
-                text = cell_text(row.cells.get(name))
-                if text or (role == "start" and (end is not None or self._needs_times)):
-                    self._reported_roles.add(role)
-                    cause = f"{name} is {text or 'empty'}, perhaps a missing annotation"
-                    self._warn(f"{row.place}: {cause}; all such rows {instead}")
         if self._needs_times and not self._seen_roles:
+            if len(row.cells) > 1:
+                raise SettingsError(f"no start or end column among {short_repr(', '.join(row.cells))}; {CONVERT_HINT}")
             self._warn("it has no times, so each video is one segment")
+        unreported = self._seen_roles - self._reported_roles
+        if start is None and "start" in unreported:
+            is_required = end is not None or self._needs_times
+            self._report_missing_time(row, columns, "start", "start at 0 s", allow_empty=not is_required)
+        if end is None and "end" in unreported:
+            self._report_missing_time(row, columns, "end", "extend to the end of the video", allow_empty=True)
+
+    def _report_missing_time(
+        self, row: TableRow, columns: dict[str, str], role: str, consequence: str, *, allow_empty: bool
+    ) -> None:
+        """Warn about a time cell that holds a marker such as `NA`, or that is empty although it should not be."""
+        name = columns.get(role, role)
+        text = cell_text(row.cells.get(name))
+        if allow_empty and not text:
+            return
+        self._reported_roles.add(role)
+        cause = f"{name} is {text or 'empty'}, perhaps a missing annotation"
+        self._warn(f"{row.place}: {cause}; all such rows {consequence}")
 
     def _to_seconds(self, name: str, cell: Any, fps: Decimal | None) -> Decimal:
         try:
@@ -575,12 +601,54 @@ class _ListReader:
             raise SettingsError(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
 
 
+def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
+    """Detect the CSV of European spreadsheets, which has semicolons between cells and times such as 1,5."""
+    if rows[0].separator != ";":
+        return False
+    time_columns = [name for role, name in columns.items() if role in TIME_ROLES]
+    return any(re.search(r"\d,\d", cell_text(row.cells[name])) for row in rows for name in time_columns)
+
+
+def _check_no_folder_column(cells: dict[str, Any], path_column: str) -> None:
+    """Raise SettingsError if a table seems to split its paths into a folder column and a file name column."""
+    if column_words(path_column) == {"path"} or "/" in cell_text(cells[path_column]):
+        return
+    for name in cells:
+        if column_words(name) & {"folder", "dir", "directory"}:
+            pattern = f"{{{name}}}/{{{path_column}}}"
+            raise SettingsError(
+                f"{name!r} may be the folder of {path_column!r}",
+                hints=[either(Hint("give {} as {video_root}", pattern), "remove it")],
+            )
+
+
+def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:
+    """Return {role: cell} for the times that a row has. If the row has an end, its length is left out."""
+    cells = {}
+    for role, name in columns.items():
+        if role in TIME_ROLES and cell_value(row.cells[name]):
+            cells[role] = row.cells[name]
+    if "start" in cells and columns["start"] == columns.get("end"):  # one cell holds both times
+        name, cell = columns["start"], cells["start"]
+        pair = parse_time_pair(cell)
+        if pair is None:
+            raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {cell!r}")
+        return {"start": pair[0], "end": pair[1]}
+    if "end" in cells:
+        cells.pop("length", None)
+    return cells
+
+
+def _to_float(seconds: Decimal | None) -> float | None:
+    return None if seconds is None else float(seconds)
+
+
 def _drop_range(entry: _Entry) -> _Entry:
     return entry._replace(video=replace(entry.video, start_seconds=None, end_seconds=None))
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:
-    """Return a row's output name. In CSV, a marker such as `NA` is one only if it is escaped or the video's name."""
+    """Return a row's output name, or "". In CSV, `NA` means missing, unless it is escaped or is the video's stem."""
     cell = row.cells[column]
     is_marker = row.separator and is_missing(cell) and not isinstance(cell, TextCell)
     return "" if is_marker and cell_text(cell) != Path(path).stem else cell_text(cell)
@@ -588,21 +656,38 @@ def _read_id(row: TableRow, column: str, path: str) -> str:
 
 def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
     """Return the cell for a pattern field. {youtube_id} also matches `YouTubeID`, or falls back to the path column."""
-    same = [name for name in cells if column_words(name) == column_words(field)]
-    if not same and column_role(field) not in PATH_ROLES:
-        raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, short_repr(", ".join(cells))))
-    return cell_text(cells[field if field in same else same[0]]) if same else path
+    if field in cells:
+        return cell_text(cells[field])
+    for name, cell in cells.items():
+        if column_words(name) == column_words(field):
+            return cell_text(cell)
+    if column_role(field) in PATH_ROLES:
+        return path
+    raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, short_repr(", ".join(cells))))
+
+
+def _to_frame_number(timecode: Timecode, origin: Timecode, base: int) -> int:
+    """Count frames from 00:00:00:00. Many editors omit the drop-frame mark, so the origin's mode applies too."""
+    is_drop_frame = timecode.is_drop_frame or origin.is_drop_frame
+    return timecode._replace(is_drop_frame=is_drop_frame).to_frames(base)
+
+
+def _count_elapsed_frames(timecode: Timecode, origin: Timecode, base: int) -> int:
+    elapsed = _to_frame_number(timecode, origin, base) - origin.to_frames(base)
+    if elapsed < 0:  # the recording has passed midnight
+        elapsed += _to_frame_number(Timecode(hours=24), origin, base)
+    return elapsed
 
 
 class _TimecodeOrigins:
-    """Decides whether a row's timecodes count from zero or from its file's start timecode, which it caches."""
+    """Decides whether a row's timecodes count from zero, or from the origin: the video's start timecode."""
 
     def __init__(self, warn: Callable[[str], None]) -> None:
         self._warn = warn
         self._probe = functools.lru_cache(1024)(self._probe_file)
 
     def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
-        """Return non-drop timecodes relative to the file's first frame, or {} to keep the row's own."""
+        """Return {role: non-drop timecode relative to the first frame}, or {} if the timecodes stay as they are."""
         base = max(1, round(fps))  # frames per second of timecode: 30 for 29.97
         origin, seconds = row.origin, None
         if origin is None:
@@ -610,31 +695,37 @@ class _TimecodeOrigins:
             origin, seconds = declared.timecode, declared.seconds
         if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
             return {}
-
-        def to_frames(timecode: Timecode) -> int:  # many editors write drop-frame timecodes with colons
-            return timecode._replace(is_drop_frame=timecode.is_drop_frame or origin.is_drop_frame).to_frames(base)
-
-        origin_frame = to_frames(origin)
-        if not origin_frame and not row.is_event:
+        starts_at_zero = origin.to_frames(base) == 0
+        if starts_at_zero and not row.is_event:
             return {}
-        has_drop_frame = any(code.is_drop_frame for code in timecodes.values())
-        if origin_frame and base % 30 == 0 and has_drop_frame and not origin.is_drop_frame:
+        if not starts_at_zero:
+            self._warn_if_modes_differ(timecodes, origin, base)
+            if row.origin is None:  # only the video declares the origin, so the table may ignore it
+                num_frames = (seconds or ASSUMED_DURATION_SECONDS) * float(fps)
+                if not self._counts_from_origin(timecodes, origin, base, num_frames, is_edl=row.is_event):
+                    return {}
+        elapsed = {role: _count_elapsed_frames(timecode, origin, base) for role, timecode in timecodes.items()}
+        return {role: str(Timecode.from_frames(frames, base)) for role, frames in elapsed.items()}
+
+    def _warn_if_modes_differ(self, timecodes: dict[str, Timecode], origin: Timecode, base: int) -> None:
+        rate_allows_drop_frame = base % 30 == 0
+        has_drop_frame = any(timecode.is_drop_frame for timecode in timecodes.values())
+        if rate_allows_drop_frame and has_drop_frame and not origin.is_drop_frame:
             self._warn("the timecodes are drop-frame, but a video's are not; check that the segments are right")
-        frames = {}
-        for role, timecode in timecodes.items():
-            frames[role] = to_frames(timecode) - origin_frame
-            if frames[role] < 0:  # the recording has passed midnight
-                frames[role] += to_frames(Timecode(hours=24))
-        if origin_frame and row.origin is None:
-            first = min(map(to_frames, timecodes.values()))
-            length = (seconds or ASSUMED_DURATION_SECONDS) * float(fps)
-            # An EDL has source timecodes by definition; other tables usually count from zero.
-            if first < length and (not row.is_event or min(frames.values()) >= length):
-                self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another one")
-                return {}
-            if min(frames.values()) >= length:
-                return {}  # outside the video either way, which extraction reports
-        return {role: str(Timecode.from_frames(number, base)) for role, number in frames.items()}
+
+    def _counts_from_origin(
+        self, timecodes: dict[str, Timecode], origin: Timecode, base: int, num_frames: float, *, is_edl: bool
+    ) -> bool:
+        """Choose the reading of the timecodes that puts the segment inside a video of `num_frames` frames."""
+        fits_from_zero = any(_to_frame_number(code, origin, base) < num_frames for code in timecodes.values())
+        fits_from_origin = any(_count_elapsed_frames(code, origin, base) < num_frames for code in timecodes.values())
+        # An EDL has source timecodes by definition; other tables usually count from zero.
+        if is_edl and fits_from_origin:
+            return True
+        if fits_from_zero:
+            self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another one")
+            return False
+        return fits_from_origin  # if neither reading fits, extraction reports the error
 
     def _probe_file(self, path: str, is_event: bool) -> MediaRange:
         try:

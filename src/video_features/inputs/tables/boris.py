@@ -45,7 +45,7 @@ class _File(NamedTuple):
 
 
 class BorisConverter:
-    """Rewrites the rows of a BORIS export, and passes on those of any other table.
+    """Rewrites the rows of a BORIS export. The rows of any other table are left unchanged.
 
     Args:
         resolve_path: Returns the path to open, given a row and its column with the file's name.
@@ -56,6 +56,7 @@ class BorisConverter:
         self._warn = warn
 
     def convert(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
+        """Recognize a BORIS export by its columns, and convert its times. The columns keep their spelling."""
         head = list(islice(rows, 1))
         names = {name for row in head for name in row.cells}
         if {"Time", "Behavior"} <= names and names & {OBSERVATION, "Media file path"}:
@@ -88,31 +89,43 @@ class BorisConverter:
             self._warn(f"skipped {pluralize(points, 'point event')}; to use one, give it a later {STOP!r}")
 
     def _find_playlist(self, events: list[TableRow]) -> list[_File]:
-        """Return the files of an observation in order, or [] if it has none, as a live observation."""
+        """Return the files of an observation in order. A live observation has no files."""
         row = events[0]
-        match = FIRST_PLAYER.fullmatch(cell_text(row.cells.get("Source")))
-        names = [name.strip() for name in match[1].split(";") if name.strip()] if match else _list_named_files(events)
-        if not names:
-            return []
-        durations = cell_text(row.cells.get("Media duration (s)")).partition("|")[0].split(";")
-        lengths = list(map(try_parse_time, durations))
-        if match and len(lengths) == 1 and lengths[0] is not None:
-            names = [match[1].strip()]  # which may contain a semicolon
-        # A pattern such as {Observation id}.mp4 names one file for the entire observation.
-        is_joined = len(names) > 1 and len({self._locate(row, name) for name in names}) == 1
-        if is_joined or (match and len(names) == 1):
-            names, lengths = names[:1], [UNLIMITED]
-        elif not match:
-            lengths = [*self._measure_named_files(row, names)]
-        elif len(lengths) != len(names) or None in lengths:
-            lengths = [*self._measure_files(row, names[:-1]), UNLIMITED]
+        player = FIRST_PLAYER.fullmatch(cell_text(row.cells.get("Source")))
+        durations = self._list_player_files(row, player[1]) if player else self._list_event_files(events)
         playlist = []
         start = _get_time(row, "Time offset (s)") or Decimal(0)
-        for name, length in zip(names, lengths, strict=True):
-            assert length is not None
+        for name, length in durations:
             playlist.append(_File(name, start, start + length))
             start += length
         return playlist
+
+    def _list_player_files(self, row: TableRow, source: str) -> list[tuple[str, Decimal]]:
+        """Return (name, duration) for the files in a `source` such as `a.mp4;b.mp4`, which BORIS 8 and 9 export."""
+        names = [name.strip() for name in source.split(";") if name.strip()]
+        if not names:
+            return []
+        lengths = _read_declared_durations(row)
+        if len(lengths) == 1:  # there is a single file, so any semicolon belongs to its name
+            names = [source.strip()]
+        if len(names) == 1 or self._are_joined(row, names):
+            return [(names[0], UNLIMITED)]
+        if len(lengths) != len(names):
+            lengths = [*self._measure_files(row, names[:-1]), UNLIMITED]
+        return list(zip(names, lengths, strict=True))
+
+    def _list_event_files(self, events: list[TableRow]) -> list[tuple[str, Decimal]]:
+        """Return (name, duration) for the files in which events start. BORIS 7 exports no other file names."""
+        names = _list_named_files(events)
+        if not names:
+            return []
+        if self._are_joined(events[0], names):
+            return [(names[0], UNLIMITED)]
+        return list(zip(names, self._measure_named_files(events[0], names), strict=True))
+
+    def _are_joined(self, row: TableRow, names: list[str]) -> bool:
+        """Return whether several names lead to one file, as with the `video_root` pattern {Observation id}.mp4."""
+        return len(names) > 1 and len({self._locate(row, name) for name in names}) == 1
 
     def _measure_named_files(self, row: TableRow, names: list[str]) -> list[Decimal]:
         """Return the durations of the files that have events, after checking that the observation has no others."""
@@ -142,7 +155,7 @@ class BorisConverter:
         return lengths
 
     def _probe_duration(self, row: TableRow, name: str) -> Decimal | None:
-        """Return a file's declared duration. It may have been moved from another machine into `video_root`."""
+        """Return a file's declared duration. The bare file name is also tried, as the path may be another machine's."""
         from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
         for candidate in dict.fromkeys((name, PureWindowsPath(name).name)):
@@ -172,6 +185,18 @@ def _get_time(row: TableRow, column: str) -> Decimal | None:
     return try_parse_time(row.cells.get(column))
 
 
+def _read_declared_durations(row: TableRow) -> list[Decimal]:
+    """Return the durations of the first player's files, or [] if any duration is missing."""
+    first_player = cell_text(row.cells.get("Media duration (s)")).partition("|")[0]
+    durations = []
+    for text in first_player.split(";"):
+        duration = try_parse_time(text)
+        if duration is None:
+            return []
+        durations.append(duration)
+    return durations
+
+
 def _list_named_files(events: list[TableRow]) -> list[str]:
     """Return the files in which events start, in the order of the observation."""
     ordered = sorted(events, key=lambda row: _get_time(row, START) or 0)
@@ -182,7 +207,7 @@ def _list_named_files(events: list[TableRow]) -> list[str]:
 def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
     """Yield a row for each file that an event overlaps."""
     column = _get_file_column(row)
-    if len(playlist) == 1 and not playlist[0].start:
+    if len(playlist) == 1 and playlist[0].start == 0:  # the times already count from the start of the file
         name = cell_text(row.cells.get(column))
         if name in ("", "Not found"):
             name = playlist[0].name

@@ -31,7 +31,7 @@ TIMECODE = re.compile(r"\d+[:;]\d+[:;]\d+[:;]\d+")  # with `;`, it is drop-frame
 WITH_UNIT = rf"({NUMBER}) ?(ms|[hms]|d(?=t))(?:ours?|rs?|in(?:ute)?s?|ec(?:ond)?s?)?[t ]?"
 WITH_UNITS = re.compile(rf"p?t?(?:{WITH_UNIT})+", re.IGNORECASE)  # also ISO 8601: PT1M2.5S, P0DT0H1M2.5S
 SECONDS_PER_UNIT: dict[str, Decimal | int] = {"d": 86400, "h": 3600, "m": 60, "s": 1, "ms": Decimal("0.001")}
-# A time is never text, so these also mean that there is none, in any case.
+# In a time column, these words mean that the time is missing. Letter case is ignored.
 NO_TIME_WORDS = frozenset(("-", "na", "n/a", "<na>", "nan", "nat", "none", "null"))
 # Two times in one cell: [1.5, 4], [1.5 4. ] or 00:00:01,500 --> 00:00:04,000.
 BRACKETED_TIME = r"['\"]?(\d[\d:.]*|\.\d+)['\"]?"
@@ -99,7 +99,8 @@ def parse_cell_seconds(
     Args:
         unit: The unit of a bare number: "frames" or a key of `SECONDS_PER_UNIT`. Seconds by default.
         fps: The frame rate, needed for frame numbers and for timecodes such as 00:00:02:12.
-        commas: Whether the table uses decimal commas, which makes 1.234 ambiguous rather than 1,234. None accepts both.
+        commas: Whether the table uses decimal commas. If True, 1.234 is rejected as ambiguous; if False, 1,234 is.
+            With None, both are read as decimals.
 
     Raises:
         ValueError, ArithmeticError: The cell is not a time or a number.
@@ -115,29 +116,51 @@ def parse_cell_seconds(
             "this counts frames, but the frame rate is unknown",
             hints=[either("add an fps column", Hint("give {source_fps}"))],
         )
-    text = " ".join(unicodedata.normalize("NFKC", text).replace("\u2212", "-").split())  # also １．５
+    return _parse_time_text(text, unit, fps, commas=commas)
+
+
+def _parse_time_text(text: str, unit: str, fps: Decimal | None, *, commas: bool | None) -> Decimal:
+    """Return the seconds of a clock time, a timecode, a time with units, or a bare number in `unit`."""
+    text = unicodedata.normalize("NFKC", text)  # converts full-width digits, as in １．５
+    text = " ".join(text.replace("\N{MINUS SIGN}", "-").split())
     sign = -1 if text.startswith("-") else 1
     text = text.removeprefix("-")
     if match := CLOCK_TIME.fullmatch(text):
-        days, hours, minutes = (int(part or 0) for part in match.groups()[:3])
-        seconds = _parse_number(match[4], commas=None)
-        if seconds >= 60 or (minutes >= 60 and match[2]):
-            raise ValueError
-        return sign * (((days * 24 + hours) * 60 + minutes) * 60 + seconds)
-    timecode = parse_cell_timecode(text) if fps else None
-    if fps and timecode:
-        if timecode.frames >= round(fps):
-            raise ValueError
-        return frame_number_to_seconds(Decimal(timecode.to_frames(round(fps))), fps)
+        return _clock_time_to_seconds(match, sign)
+    if fps:
+        timecode = parse_cell_timecode(text)
+        if timecode is not None:
+            return _timecode_to_seconds(timecode, fps)
     if WITH_UNITS.fullmatch(text):
-        total = Decimal(0)
-        for amount, symbol in re.findall(WITH_UNIT, text.lower()):
-            total += _parse_number(amount, commas=commas) * SECONDS_PER_UNIT[symbol]
-        return sign * total
+        return sign * _parse_time_with_units(text, commas=commas)
     number = sign * _parse_number(text, commas=commas)
     if unit == "frames" and fps:
         return frame_number_to_seconds(number, fps)
     return number * SECONDS_PER_UNIT.get(unit, 1)
+
+
+def _clock_time_to_seconds(match: re.Match[str], sign: int) -> Decimal:
+    """Convert a match of `CLOCK_TIME`. Without hours, the minutes may exceed 59, as in 90:00."""
+    days, hours, minutes = (int(part or 0) for part in match.groups()[:3])
+    seconds = _parse_number(match[4], commas=None)
+    has_hours = match[2] is not None
+    if seconds >= 60 or (has_hours and minutes >= 60):
+        raise ValueError
+    return sign * (((days * 24 + hours) * 60 + minutes) * 60 + seconds)
+
+
+def _timecode_to_seconds(timecode: Timecode, fps: Decimal) -> Decimal:
+    if timecode.frames >= round(fps):
+        raise ValueError
+    return frame_number_to_seconds(Decimal(timecode.to_frames(round(fps))), fps)
+
+
+def _parse_time_with_units(text: str, *, commas: bool | None) -> Decimal:
+    """Return the seconds of a time such as 1m2.5s."""
+    total = Decimal(0)
+    for amount, symbol in re.findall(WITH_UNIT, text.lower()):
+        total += _parse_number(amount, commas=commas) * SECONDS_PER_UNIT[symbol]
+    return total
 
 
 def parse_cell_timecode(cell: Any) -> Timecode | None:
@@ -164,10 +187,10 @@ def parse_cell_fps(cell: Any) -> Decimal | None:
 
 
 def _parse_number(text: str, *, commas: bool | None) -> Decimal:
-    """Parse 1.5, 1,5 or 1,234.5. Rejects 1,234, or 1.234 with decimal `commas`, as ambiguous, unless that is None."""
-    mark = "." if commas else ","
-    if commas is not None and re.fullmatch(rf"[1-9]\d{{0,2}}[{mark}]\d{{3}}", text):
-        decimal, integer = text.replace(",", "."), text.replace(mark, "")
+    """Parse 1.5, 1,5 or 1,234.5. See `parse_cell_seconds` for `commas`, which decides what is ambiguous."""
+    thousands_mark = "." if commas else ","
+    if commas is not None and re.fullmatch(rf"[1-9]\d{{0,2}}[{thousands_mark}]\d{{3}}", text):
+        decimal, integer = text.replace(",", "."), text.replace(thousands_mark, "")
         raise SettingsError(f"it may be {decimal} or {integer}; write it without a {'point' if commas else 'comma'}")
     ungrouped = THOUSANDS_GROUPS.sub(lambda match: re.sub("[., ]", "", match[0]), text)
     number = Decimal(ungrouped.replace(",", "."))

@@ -62,6 +62,7 @@ CERTAIN_TIME_WORDS = (START_WORDS | END_WORDS | TIMESTAMP_WORDS | UNIT_WORDS["s"
 TIME_QUALIFIERS = _words("video clip event action cue t tc point mark of at the").union(
     TIME_WORDS, *UNIT_WORDS.values()
 )
+TIME_COLUMN_WORDS = START_WORDS | END_WORDS | LENGTH_WORDS | TIME_QUALIFIERS
 
 VIDEO_WORDS = _words("video videos media movie clip recording")
 PATH_ROLE_WORDS = {  # the first match wins: `video_url` is a link
@@ -75,6 +76,7 @@ PATH_ROLE_WORDS = {  # the first match wins: `video_url` is a link
 PATH_QUALIFIERS = _words(
     "name full relative rel absolute abs local original source src input content segment to of the"
 )
+PATH_COLUMN_WORDS = PATH_QUALIFIERS.union(*PATH_ROLE_WORDS.values())
 PATH_ROLES = ("file", "video", "audio", "link", "video_id", "id")  # in order of preference; `id` also names outputs
 
 COMPOUND_WORD = re.compile(  # the first half of `starttime` or `videoid`
@@ -128,20 +130,45 @@ def column_role(column: str) -> str:
     words = column_words(column)
     if "fps" in words or (words & UNIT_WORDS["frames"] and words & {"rate", "per"}):
         return "fps"
-    if column_unit(column) and (words - {"in"}) & (START_WORDS | END_WORDS | LENGTH_WORDS):  # `end in seconds`
-        words -= {"in"}
-    times = [role for role, keywords in TIME_ROLE_WORDS.items() if words & keywords]
-    if len(times) == 1 and words <= START_WORDS | END_WORDS | LENGTH_WORDS | TIME_QUALIFIERS:
-        if times == ["length"] and "video" in words:
-            return "video_length"
-        return "offset" if "offset" in words else times[0]
+    has_other_role_word = (words - {"in"}) & (START_WORDS | END_WORDS | LENGTH_WORDS)
+    if column_unit(column) and has_other_role_word:
+        words -= {"in"}  # in `end in seconds`, "in" does not mean the start
+    for find_role in (_find_time_role, _find_path_role):
+        role = find_role(words)
+        if role:
+            return role
+    return "when" if _names_timestamp_or_range(words) else ""
+
+
+def _list_mentioned_times(words: frozenset[str]) -> list[str]:
+    return [role for role, keywords in TIME_ROLE_WORDS.items() if words & keywords]
+
+
+def _find_time_role(words: frozenset[str]) -> str:
+    """Return the role of a column whose words name exactly one time, or ""."""
+    roles = _list_mentioned_times(words)
+    if len(roles) != 1 or not words.issubset(TIME_COLUMN_WORDS):
+        return ""
+    if roles == ["length"] and "video" in words:
+        return "video_length"
+    return "offset" if "offset" in words else roles[0]
+
+
+def _find_path_role(words: frozenset[str]) -> str:
+    """Return the role of a column whose words identify a video, or ""."""
     if words == {"id"}:
         return "id"
-    role = next((role for role, keywords in PATH_ROLE_WORDS.items() if words & keywords), "")
-    if role and words <= PATH_QUALIFIERS.union(*PATH_ROLE_WORDS.values()):
-        return role
-    mentions_time = words & TIME_WORDS or times == ["start", "end"]
-    return "when" if mentions_time and words <= START_WORDS | END_WORDS | TIME_QUALIFIERS else ""
+    if words.issubset(PATH_COLUMN_WORDS):
+        for role, keywords in PATH_ROLE_WORDS.items():
+            if words & keywords:
+                return role
+    return ""
+
+
+def _names_timestamp_or_range(words: frozenset[str]) -> bool:
+    if not words.issubset(START_WORDS | END_WORDS | TIME_QUALIFIERS):
+        return False
+    return bool(words & TIME_WORDS) or _list_mentioned_times(words) == ["start", "end"]
 
 
 @functools.cache
@@ -151,7 +178,10 @@ def column_unit(column: str) -> str:
 
 
 def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
-    """Return whether a row is a header. Stricter unless `is_first`: below a title, `Video, part 2` may be a name."""
+    """Return whether a row is a header.
+
+    Unless the row `is_first` in its file, more evidence is needed: `Video, part 2` may be a name in a plain list.
+    """
     named = [cell for cell in cells if cell]
     roles = [column_role(cell) for cell in named if column_role(cell)]
     if not roles or any(has_media_suffix(cell) or try_parse_time(cell) is not None for cell in named):
@@ -183,45 +213,63 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
 
 
 def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str]) -> dict[str, str]:
-    by_role: dict[str, list[str]] = {}
+    """Return {role: column}. See `assign_columns` for the arguments."""
+    by_role: dict[str, list[str]] = {}  # each role's columns, with the preferred unit first
+    units = list(UNIT_WORDS)
+    for name in sorted(_list_relevant_columns(rows), key=lambda name: units.index(column_unit(name))):
+        by_role.setdefault(column_role(name), []).append(name)
+
+    time_columns = _choose_time_columns(by_role, rows)
+    path = _find_path_column(by_role, rows[0], fields, has_root=has_root)
+    columns = {"path": path, "fps": by_role.get("fps", [""])[0], **time_columns}
+    if column_role(path) not in ("video_id", "id"):  # next to a `video_id`, `id` identifies the row
+        columns["id"] = _choose_column("id", by_role, rows)
+    return {role: name for role, name in columns.items() if name}
+
+
+def _list_relevant_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return the column names, except for columns that would get a role but must not be used."""
     names = list(rows[0])
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
     if "Scene Number" in names:
         names = [name for name in names if column_unit(name) != "frames"]
-    pages = [name for name in names if any(VIDEO_PAGE_URL.match(cell_text(row[name])) for row in rows)]
-    if any(column_role(name) in PATH_ROLES for name in names if name not in pages):
-        names = [name for name in names if name not in pages]  # they only say where the videos were downloaded from
-    for name in sorted(names, key=lambda name: list(UNIT_WORDS).index(column_unit(name))):
-        by_role.setdefault(column_role(name), []).append(name)
+    # If another column identifies the videos, links to web pages only say where they were downloaded from.
+    without_pages = [name for name in names if not _has_page_urls(rows, name)]
+    if any(column_role(name) in PATH_ROLES for name in without_pages):
+        return without_pages
+    return names
 
-    def choose_column(role: str) -> str:
-        first, *others = by_role.get(role, [""])
-        for other in others:
-            if not _repeats_time(rows, first, other):
-                raise SettingsError(f"{first!r} and {other!r} may both be a segment's {role}; rename or remove one")
-        return first
 
-    start, end, length, offset = map(choose_column, ("start", "end", "length", "offset"))
-    if offset and not (start and (end or length)):  # it is the end after an `onset`, and the start before a length
-        if "onset" not in column_words(start) and (start or end or not length):
-            raise _ambiguity_error(offset, "where a segment starts, or where it ends")
-        if start:
+def _has_page_urls(rows: Sequence[Mapping[str, Any]], column: str) -> bool:
+    return any(VIDEO_PAGE_URL.match(cell_text(row[column])) for row in rows)
+
+
+def _choose_column(role: str, by_role: Mapping[str, list[str]], rows: Sequence[Mapping[str, Any]]) -> str:
+    """Return the first column with a role, or "". Raises SettingsError unless its other columns repeat the first."""
+    first, *others = by_role.get(role, [""])
+    for other in others:
+        if not _repeats_time(rows, first, other):
+            raise SettingsError(f"{first!r} and {other!r} may both be a segment's {role}; rename or remove one")
+    return first
+
+
+def _choose_time_columns(by_role: Mapping[str, list[str]], rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Return {role: column} for a segment's start, end and length. A missing column is ""."""
+    start, end, length, offset = (_choose_column(role, by_role, rows) for role in ("start", "end", "length", "offset"))
+    is_range_complete = start and (end or length)
+    if offset and not is_range_complete:
+        if "onset" in column_words(start):  # onset, offset
             end = offset
-        else:
+        elif length and not end:  # offset, duration
             start = offset
-    if end and length and not start:
-        meanings = f"the length of a segment that ends at {end!r}, or of the entire video"
-        raise _ambiguity_error(length, meanings, "video_duration")
-    columns = {
-        "path": _find_path_column(by_role, rows[0], fields, has_root=has_root),
-        "fps": by_role.get("fps", [""])[0],
-    }
-    columns |= {"start": start, "end": end}
-    if start:  # otherwise it is the video's length
-        columns["length"] = length
-    if column_role(columns["path"]) not in ("video_id", "id"):  # next to a `video_id`, `id` identifies the row
-        columns["id"] = choose_column("id")
-    return {role: name for role, name in columns.items() if name}
+        else:
+            raise _ambiguity_error(offset, "where a segment starts, or where it ends")
+    if length and not start:
+        if end:
+            meanings = f"the length of a segment that ends at {end!r}, or of the entire video"
+            raise _ambiguity_error(length, meanings, "video_duration")
+        length = ""  # on its own, the column is the length of the video
+    return {"start": start, "end": end, "length": length}
 
 
 def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) -> bool:
@@ -238,7 +286,10 @@ def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) ->
 
 
 def check_units(cells: Mapping[str, Any]) -> None:
-    """Given a segment's {column: cell}, reject a bare number that could be in seconds or in the other time's unit."""
+    """Reject a time without a unit beside a time that is not in seconds, such as `start` 500 beside `end_ms` 900.
+
+    `cells` is {column: cell} for the times of one segment.
+    """
     for name, other in permutations(cells, 2):
         unit = column_unit(other)
         if column_unit(name) or unit in ("", "s") or (unit == "frames" and column_words(name) & TIMESTAMP_WORDS):
@@ -280,18 +331,39 @@ def _find_path_column(
     by_role: Mapping[str, list[str]], row: Mapping[str, Any], fields: Sequence[str], *, has_root: bool
 ) -> str:
     """Return the column that identifies the videos, or ""."""
-    roles = [role for role in PATH_ROLES if role in by_role and not (has_root and role == "link")] or ["link"]
-    candidates = by_role.get(roles[0], [])
-    texts = {name: cell_text(row[name]) for name in candidates if not isinstance(row[name], (list, dict))}
-    if not texts or roles[0] == "id":  # recognize a column such as `name` or `Datei` by its values
-        texts = {name: cell_text(cell) for name, cell in row.items() if has_media_suffix(cell_text(cell))} or texts
-    longest = max(texts, key=lambda name: len(texts[name]), default="")  # a path rather than the name that it contains
-    other = next((name for name, text in texts.items() if text not in texts[longest]), None)
-    if other and fields:
-        return next((field for field in fields if field in texts), longest)
-    if other:
-        raise SettingsError(f"{longest!r} and {other!r} name different files; rename or remove one column")
-    return longest
+    role = _choose_path_role(by_role, has_root=has_root)
+    texts = {name: cell_text(row[name]) for name in by_role.get(role, []) if not isinstance(row[name], (list, dict))}
+    if not texts or role == "id":  # recognize a column such as `name` or `Datei` by its values
+        file_names = {name: cell_text(cell) for name, cell in row.items() if has_media_suffix(cell_text(cell))}
+        if file_names:
+            texts = file_names
+    if not texts:
+        return ""
+    return _choose_fullest_path(texts, fields)
+
+
+def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> str:
+    """Return the table's most preferred path role. With a `video_root`, links are the last resort."""
+    for role in PATH_ROLES:
+        if role == "link" and has_root:
+            continue
+        if role in by_role:
+            return role
+    return "link"
+
+
+def _choose_fullest_path(texts: dict[str, str], fields: Sequence[str]) -> str:
+    """Given {column: text}, return the column whose text contains all others, as `day1/a.mp4` contains `a.mp4`.
+
+    If the columns name different files, the `fields` of a `video_root` pattern decide.
+    """
+    longest = max(texts, key=lambda name: len(texts[name]))
+    conflicting = next((name for name, text in texts.items() if text not in texts[longest]), None)
+    if not conflicting:
+        return longest
+    if not fields:
+        raise SettingsError(f"{longest!r} and {conflicting!r} name different files; rename or remove one column")
+    return next((field for field in fields if field in texts), longest)
 
 
 def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str]) -> tuple[str, list[str]]:
@@ -307,18 +379,14 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
     unknown: list[str] = []
     has_time = "start" in columns or "end" in columns
     for name in rows[0]:
-        role, words = column_role(name), column_words(name)
-        if role not in ("", "when", "video") or name == columns.get("path") or NON_TIME_COLUMN.search(name):
+        if name == columns.get("path") or not _may_hold_times(name):
             continue
         cells = [cell_value(row[name]) for row in rows if cell_value(row[name])]
-        pairs = [cell for cell in cells if parse_time_pair(cell)]
-        are_times = cells and all(parse_time_pair(cell) or try_parse_time(cell) is not None for cell in cells)
-        is_sure = words & CERTAIN_TIME_WORDS or "." in "".join(pairs) or re.search(r"\d:\d\d", " ".join(cells))
-        if not has_time and ((pairs and words & RANGE_WORDS) or (role == "when" and not cells)):
+        if not has_time and _holds_ranges(name, cells):
             ranges.append(name)
-        elif (are_times and is_sure) or (role == "when" and any(map(SEVERAL_NUMBERS.fullmatch, cells))):
+        elif _clearly_holds_times(name, cells):
             raise _ambiguity_error(name, "where a segment starts or ends, or something else")
-        elif are_times:
+        elif _all_parse_as_times(cells):
             unknown.append(name)
     if len(ranges) > 1:
         raise SettingsError(f"{ranges[0]!r} and {ranges[1]!r} may both be a segment's times; rename or remove one")
@@ -326,23 +394,56 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
     return range_column, unknown
 
 
+def _may_hold_times(column: str) -> bool:
+    # A column named `clip` has the role "video", but may hold a time range.
+    return column_role(column) in ("", "when", "video") and not NON_TIME_COLUMN.search(column)
+
+
+def _holds_ranges(column: str, cells: list[str]) -> bool:
+    """Return whether a column has a start and an end in one cell. Without any `cells`, its name decides."""
+    if not cells:
+        return column_role(column) == "when"
+    return bool(column_words(column) & RANGE_WORDS) and any(map(parse_time_pair, cells))
+
+
+def _all_parse_as_times(cells: list[str]) -> bool:
+    return bool(cells) and all(parse_time_pair(cell) or try_parse_time(cell) is not None for cell in cells)
+
+
+def _clearly_holds_times(column: str, cells: list[str]) -> bool:
+    """Return whether a column's name or notation shows that its numbers are times."""
+    if column_role(column) == "when" and any(map(SEVERAL_NUMBERS.fullmatch, cells)):
+        return True
+    if not _all_parse_as_times(cells):
+        return False
+    has_time_word = bool(column_words(column) & CERTAIN_TIME_WORDS)
+    has_decimal_range = any("." in cell and parse_time_pair(cell) for cell in cells)
+    has_clock_time = any(re.search(r"\d:\d\d", cell) for cell in cells)
+    return has_time_word or has_decimal_range or has_clock_time
+
+
 def _ambiguity_error(name: str, meanings: str, new_name: str = "start_seconds or end_seconds") -> SettingsError:
     return SettingsError(f"'{name}' may be {meanings}; rename to {new_name}, or remove")
 
 
 def unpack_ranges(rows: Iterator[TableRow], warn: Callable[[str], None]) -> Iterator[TableRow]:
-    """Return one row for each packed range, or the same rows if the table has no such column."""
+    """Expand cells such as `c092 0.0 1.5;c147 2.2 4.0` into one row per range. Other tables are left unchanged."""
+    first = next(rows, None)
+    if first is None:
+        return rows
+    rows = chain([first], rows)
+    if any(column_role(name) in ("start", "end", "offset") for name in first.cells):
+        return rows
+    # Read ahead until each candidate column has had a value. Its first value decides whether it is packed.
+    undecided = [name for name in first.cells if column_words(name) & PACKED_COLUMN_WORDS]
     head: list[TableRow] = []
-    candidates: list[str] = []
-    for row in rows:  # a column is recognized by its first value
-        if not head and not {"start", "end", "offset"} & set(map(column_role, row.cells)):
-            candidates = [name for name in row.cells if column_words(name) & PACKED_COLUMN_WORDS]
+    for row in rows:
         head.append(row)
-        for name in candidates:
+        for name in undecided:
             if _is_packed(name, cell_value(row.cells.get(name))):
                 return _unpack_column(chain(head, rows), name, warn)
-        candidates = [name for name in candidates if not cell_value(row.cells.get(name))]
-        if not candidates:
+        undecided = [name for name in undecided if not cell_value(row.cells.get(name))]
+        if not undecided:
             break
     return chain(head, rows)
 
@@ -352,7 +453,10 @@ def _split_ranges(text: str) -> list[str]:
 
 
 def _is_packed(column: str, text: str) -> bool:
-    """One range of integers, such as `route 6 66`, is more likely a label, except in Charades' own column."""
+    """Return whether a cell lists labeled time ranges.
+
+    A single range of integers, such as `route 6 66`, counts as a plain label, except in Charades' column `actions`.
+    """
     parts = _split_ranges(text)
     if not parts or not PACKED_RANGE.fullmatch(parts[0]):
         return False

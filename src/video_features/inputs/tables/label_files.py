@@ -51,7 +51,7 @@ GENERATED_REELS = ("BL", "BLK", "BLACK", "BARS")  # reels without a file
 
 
 def read_label_rows(first: str, lines: NumberedLines) -> Iterable[TableRow] | None:
-    """Return the rows of a label file, or None if the line `first`, which `lines` includes, is not from one."""
+    """Return the rows of a label file, or None for any other format. `first`, one of the `lines`, decides."""
     for pattern, name in UNSUPPORTED_FORMATS.items():
         if re.fullmatch(pattern, first):
             raise SettingsError(f"this is {name}, which is not supported; {CONVERT_HINT}")
@@ -140,19 +140,24 @@ def read_edl_rows(lines: NumberedLines, is_name: Callable[[str], bool]) -> list[
         elif re.match(rf"\d{{3,}}\s|\d.*{TIMECODE}", text):
             raise SettingsError(f"line {number}: expected an EDL event with four timecodes, found {short_repr(text)}")
         elif events:
-            match = EDL_NOTE.fullmatch(text)
-            if match is None:
-                continue
-            side, key, value = (match[1] or "").upper(), match[2].lower(), match[3]
-            # A dissolve has two lines with one number: FROM describes the first, and TO the second.
-            is_dissolve = len(events) > 1 and events[-2].number == events[-1].number
-            if is_dissolve and side == "FROM" and events[-2].reel not in GENERATED_REELS:
-                events[-2].notes[key] = value
-                events[-1].notes.setdefault(key, value)  # the lines may also be two tracks of one clip
-            else:
-                events[-1].notes[key] = value
+            _attach_note(text, events)
     clips = (event for event in events if event.reel not in GENERATED_REELS and event.start != event.end)
     return [_event_to_row(event, is_name) for event in clips]
+
+
+def _attach_note(line: str, events: list[_EdlEvent]) -> None:
+    """Store a note such as `* FROM CLIP NAME: a.mov` in the event above it. Other lines are ignored."""
+    match = EDL_NOTE.fullmatch(line)
+    if match is None:
+        return
+    side, key, value = (match[1] or "").upper(), match[2].lower(), match[3]
+    # A dissolve has two events with one number: FROM describes the first event, and TO the second.
+    is_dissolve = len(events) > 1 and events[-2].number == events[-1].number
+    if is_dissolve and side == "FROM" and events[-2].reel not in GENERATED_REELS:
+        events[-2].notes[key] = value
+        events[-1].notes.setdefault(key, value)  # the events may also be two tracks of one clip
+    else:
+        events[-1].notes[key] = value
 
 
 def _parse_timecode(text: str, *, is_drop_frame: bool) -> Timecode:

@@ -1,7 +1,7 @@
 """Converts LeRobot's episode table to one row per episode and camera.
 
-Version 3 joins episodes in one file, and has columns such as `videos/CAMERA/from_timestamp`. Version 2 has a file for
-each. Both declare the paths in `meta/info.json`.
+Version 3 joins episodes in one file, and has columns such as `videos/CAMERA/from_timestamp`. Version 2 has one file per
+episode. Both versions declare the paths in `meta/info.json`.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from .columns import PATH_ROLES, column_role
 
 CAMERA_COLUMN = re.compile(r"videos/(.+)/from_timestamp")
 DEFAULT_TEMPLATE = "videos/{video_key}/chunk-{chunk_index:03d}/file-{file_index:03d}.mp4"
+DEFAULT_EPISODES_PER_CHUNK = 1000
 
 
 def convert_episodes(rows: Iterable[TableRow], table: str, video_root: str | None) -> Iterator[TableRow]:
-    """Yield the rows of any other table unchanged. Without `video_root`, the dataset is the one around the table."""
+    """Yield one row per episode and camera. The rows of a table that is not LeRobot's are yielded unchanged."""
     dataset = ""
     info = None
     for row in rows:
@@ -30,16 +31,24 @@ def convert_episodes(rows: Iterable[TableRow], table: str, video_root: str | Non
             yield row
             continue
         if info is None:
-            location = table if is_remote(table) else absolute_path(parse_location(table)).as_posix()
-            dataset = location.rpartition("/meta/")[0] or video_root or "."
+            dataset = _find_dataset(table, video_root)
             info = _read_info(dataset)
         try:
             videos = list(_iter_videos(row.cells, info, prefix="" if video_root else f"{dataset}/"))
         except (LookupError, TypeError, ValueError, AttributeError, ZeroDivisionError) as error:
             cause = f"does not fit LeRobot's meta/info.json ({format_exception(error)})"
             raise SettingsError(f"{row.place}: {cause}") from None
-        for cells in videos or [row.cells]:
+        if not videos:
+            yield row
+        for cells in videos:
             yield row._replace(cells=cells)
+
+
+def _find_dataset(table: str, video_root: str | None) -> str:
+    """Return the dataset's folder: the parent of the `meta` folder that contains the table, or else `video_root`."""
+    location = table if is_remote(table) else absolute_path(parse_location(table)).as_posix()
+    parent_of_meta = location.rpartition("/meta/")[0]
+    return parent_of_meta or video_root or "."
 
 
 def _read_info(dataset: str) -> dict[str, Any]:
@@ -51,23 +60,31 @@ def _read_info(dataset: str) -> dict[str, Any]:
         raise SettingsError(f"LeRobot's meta/info.json is invalid ({error})") from None
 
 
-def _iter_videos(cells: dict[str, Any], info: dict[str, Any], prefix: str) -> Iterator[dict[str, Any]]:
+def _list_cameras(cells: dict[str, Any], info: dict[str, Any]) -> list[str]:
     cameras = [match[1] for match in map(CAMERA_COLUMN.fullmatch, cells) if match]
-    if not cameras:
-        cameras = [name for name, feature in info.get("features", {}).items() if feature["dtype"] == "video"]
+    if cameras:  # version 3
+        return cameras
+    return [name for name, feature in info.get("features", {}).items() if feature["dtype"] == "video"]
+
+
+def _iter_videos(cells: dict[str, Any], info: dict[str, Any], prefix: str) -> Iterator[dict[str, Any]]:
+    """Yield a row for each camera of one episode. `info` is the content of meta/info.json."""
     template = info.get("video_path") or DEFAULT_TEMPLATE
-    for camera in cameras:
+    # `length` counts frames, and would be mistaken for a duration in seconds.
+    episode_cells = {name: cell for name, cell in cells.items() if "/" not in name and name != "length"}
+    for camera in _list_cameras(cells, info):
         episode = int(cells["episode_index"])
-        own = {name.removeprefix(f"videos/{camera}/"): cell for name, cell in cells.items()}
-        fields: dict[str, int] = {
-            name: int(own[name]) for name in ("chunk_index", "file_index", "episode_index") if name in own
-        }
-        fields["episode_chunk"] = episode // info.get("chunks_size", 1000)
+        camera_cells = {name.removeprefix(f"videos/{camera}/"): cell for name, cell in cells.items()}
+        fields: dict[str, int] = {}
+        for name in ("chunk_index", "file_index", "episode_index"):
+            if name in camera_cells:
+                fields[name] = int(camera_cells[name])
+        fields["episode_chunk"] = episode // info.get("chunks_size", DEFAULT_EPISODES_PER_CHUNK)
         yield {
             "path": prefix + template.format(video_key=camera, **fields),
-            "start_seconds": own.get("from_timestamp"),
-            "end_seconds": own.get("to_timestamp"),
+            "start_seconds": camera_cells.get("from_timestamp"),
+            "end_seconds": camera_cells.get("to_timestamp"),
             "id": f"episode_{episode:06d}_{camera.replace('/', '_')}",
             "camera": camera,
-            **{name: cell for name, cell in cells.items() if "/" not in name and name != "length"},
+            **episode_cells,
         }

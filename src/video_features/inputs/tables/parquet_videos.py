@@ -1,4 +1,4 @@
-"""Reads a Parquet file that contains its videos as a table, whose paths lead to its own rows."""
+"""Reads a Parquet file with embedded videos as a table. Each row's path points to the video in that row."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ SAMPLE_ROWS = 20
 
 
 def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | None:
-    """Return None unless the file has a column of videos or audio. With a root, a row's own path is left relative."""
+    """Return the rows of a Parquet file with embedded videos or audio, or None for any other file.
+
+    A row may hold a path instead of bytes. If `has_root`, that path stays relative, so that `video_root` applies to it.
+    """
     if not display_location(file).lower().endswith(".parquet"):
         return None
     location = str(parse_location(file))
@@ -44,15 +47,10 @@ def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | Non
 
 
 def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
-    """Return whether the file has no `Video` column, and another column leads to the videos."""
+    """Return whether the table refers to external videos by path, and declares no `Video` column."""
     if list_declared_columns(table.schema_arrow, "video") or not table.metadata.num_rows:
         return False
-    names = [name for name in table.schema_arrow.names if column_role(name) in ("file", "video")]
-    names = [name for name in names if name not in list_file_columns(table.schema_arrow)]
-    if not names:
-        return False
-    rows = next(table.iter_batches(SAMPLE_ROWS, columns=names, use_threads=False)).to_pylist()
-    cells = [cell for row in rows for cell in row.values() if isinstance(cell, str)]
+    cells = _sample_path_cells(table)
     paths = [cell for cell in cells if not display_location(cell).lower().endswith(AUDIO_SUFFIXES)]
     if any(has_root or is_remote(path) or path_exists(path) for path in paths):
         return True
@@ -63,7 +61,18 @@ def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
     return False
 
 
+def _sample_path_cells(table: Any) -> list[str]:
+    """Return the strings in the first rows of columns such as `path` and `video`."""
+    names = [name for name in table.schema_arrow.names if column_role(name) in ("file", "video")]
+    names = [name for name in names if name not in list_file_columns(table.schema_arrow)]
+    if not names:
+        return []
+    rows = next(table.iter_batches(SAMPLE_ROWS, columns=names, use_threads=False)).to_pylist()
+    return [cell for row in rows for cell in row.values() if isinstance(cell, str)]
+
+
 def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> Iterator[TableRow]:
+    """Yield each row with a path in place of its embedded files. `archive` and `table` read the same Parquet file."""
     file_columns = list_file_columns(table.schema_arrow)
     columns = [name for name in table.schema_arrow.names if name not in file_columns and column_role(name) != "file"]
     batches = table.iter_batches(columns=columns, use_threads=False) if columns else ()
@@ -72,8 +81,8 @@ def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> I
         for number, member in enumerate(islice(archive.iter_members(), table.metadata.num_rows), 1):
             path = member.target if has_root and member.target else get_member_location(location, member)
             yield TableRow(f"row {number}", {"path": path, **next(rows, {})})
-    further = [member for member in archive.list_members() if member.is_optional]
-    if further:
-        warn_skipped_columns(location, further)
+    skipped_members = [member for member in archive.list_members() if member.is_optional]
+    if skipped_members:
+        warn_skipped_columns(location, skipped_members)
     if archive.damage:
-        yield TableRow("its end", {"path": location})  # which fails with the cause
+        yield TableRow("its end", {"path": location})  # opening this path fails, which reports the damage

@@ -50,7 +50,8 @@ def match_spelling_on_disk(path: str) -> str:
 class VideoRoot:
     """The `video_root` setting: a folder, a URL, or a pattern such as `videos/{youtube_id}_{time_start:06d}.mp4`.
 
-    `fill` or `join` gives a row's direct match. If there is no such file, the `find` methods search the folder.
+    `fill` or `join` returns the path at which a row's video is expected. If there is no such file, the `find` methods
+    search the folder.
     """
 
     def __init__(self, value: str) -> None:
@@ -68,7 +69,7 @@ class VideoRoot:
         if self.fields:
             self._prefix = re.sub(r"[^/\\]*$", "", self._parts[0][0])  # the folders before the first field
         self._listing = RootListing(self._prefix or ".")
-        self._found: dict[str, str | None] = {}  # by direct match; None if there is no unique file
+        self._found: dict[str, str | None] = {}  # {expected path: actual path, or None if no single file fits}
         self._has_reported_tie = False
 
     def fill(self, get_cell: Callable[[str], str]) -> str:
@@ -102,7 +103,7 @@ class VideoRoot:
         return first
 
     def find(self, path: str) -> str:
-        """Return a direct match if it exists, or else the only file that fits at any depth, with any video suffix."""
+        """Return the path if it exists, or else the only file that fits at any depth, with any video suffix."""
         if URL_PREFIX.match(path) or URL_PREFIX.match(self.text):
             return path
         if path not in self._found:
@@ -122,14 +123,17 @@ class VideoRoot:
         return self._is_missing(path) and not self.fields and self._listing.has_namesake(path)
 
     def find_moved(self) -> dict[str, str]:
-        """Match the missing paths whose folders differ. They may rule each other out, so `find` must have seen all."""
+        """Return {missing path: file of the same name in another folder}.
+
+        Call `find` for all rows first, because two paths that match the same file rule each other out.
+        """
         return self._listing.find_moved([found or path for path, found in self._found.items()])
 
     def _is_missing(self, path: str) -> bool:
         return path in self._found and self._found[path] is None
 
     def _get_name(self, path: str) -> str:
-        """Return the part of a direct match below the folder, or "" if it is elsewhere."""
+        """Return a path relative to the root folder, or "" if the path is outside that folder."""
         name = path.removeprefix(self._prefix)
         return "" if is_absolute_anywhere(name) else name
 

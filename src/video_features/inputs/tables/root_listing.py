@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cache, cached_property
 from pathlib import Path, PureWindowsPath
+from typing import NamedTuple
 from unicodedata import normalize
 
 from ...errors import MediaError, escape_unprintable, pluralize
@@ -53,14 +54,14 @@ class RootListing:
 
     def __init__(self, root: str) -> None:
         self._root = root
-        self._has_reported_twin = False
+        self._has_reported_conflict = False
 
     def find(self, name: str) -> list[str]:
         """Return the best matches of a relative path or an ID."""
         return self._find(name, [_get_stem(name)])
 
     def find_clips(self, name: str, start: float | None, end: float | None) -> list[str]:
-        """Return the files that are named after an ID and a time range. Without times, any of Kinetics' names fits."""
+        """Return the files that are named after an ID and a time range. Without times, any `ID_START_END` fits."""
         stem = _get_stem(name)
         return self._find(name, [(stem, start, end), (stem, start)])
 
@@ -68,20 +69,24 @@ class RootListing:
         return _get_stem(path) in self._plain or _get_stem(path) in self._packed
 
     def _find(self, name: str, keys: Sequence[Hashable]) -> list[str]:
-        """Plain files come first, as they often lie beside the archives that they were unpacked from."""
+        """Search the plain files first, and then the archives. Archives are often kept beside their unpacked files."""
         files = self._select(name, _look_up(self._plain, keys))
         if not files:
-            has_plain_clip = (keys[0], None, None) in self._plain  # which `find_clips` finds without decompressing
-            return [] if has_plain_clip else self._select(name, _look_up(self._packed, keys))
-        if len(files) == 1 and not self._has_reported_twin:
-            self._report_twin(name, files[0], self._select(name, _look_up(self._cheaply_packed, keys)))
+            any_clip_key = (keys[0], None, None)
+            if any_clip_key in self._plain:  # leave it to `find_clips`, so that no archive is decompressed
+                return []
+            return self._select(name, _look_up(self._packed, keys))
+        if len(files) == 1 and not self._has_reported_conflict:
+            members = self._select(name, _look_up(self._cheaply_packed, keys))
+            self._warn_if_member_differs(name, files[0], members)
         return files
 
-    def _report_twin(self, name: str, file: str, members: list[str]) -> None:
+    def _warn_if_member_differs(self, name: str, file: str, members: list[str]) -> None:
+        """Warn if a name fits both a plain file and an archive member of another size."""
         for member in members:
             first, second = get_fingerprint(file), get_fingerprint(member)
             if first is not None and second is not None and first.size_bytes != second.size_bytes:
-                self._has_reported_twin = True
+                self._has_reported_conflict = True
                 text = (
                     f"{name} fits several videos: using {file}, and not {member}; list such videos with their folders"
                 )
@@ -89,19 +94,14 @@ class RootListing:
                 return
 
     def _select(self, name: str, files: list[str]) -> list[str]:
-        """Keep the files in the name's folders. Prefer its own suffix, then videos, then the root's own level."""
+        """Narrow down the files that share the stem of a name such as `cam1/a.mp4`, by folder and by suffix."""
         if not files:
             return []
-        *folders, file_name = _split(name)
+        folders = _split(name)[:-1]
         files = [file for file in files if _is_in_folders(file, folders)]
-        audio = [file for file in files if file.lower().endswith(AUDIO_SUFFIXES)]
-        videos = [file for file in files if _is_media(file) and file not in audio]
-        if _is_media(name):
-            same_kind = audio if name.lower().endswith(AUDIO_SUFFIXES) else videos
-            files = [file for file in files if _split(file)[-1] == file_name] or same_kind
-        else:
-            files = videos or files
-        return [file for file in files if Path(file).parent == Path(self._root, *folders)] or files
+        files = _select_by_suffix(name, files)
+        directly_under_root = [file for file in files if Path(file).parent == Path(self._root, *folders)]
+        return directly_under_root or files
 
     @cached_property
     def _walk(self) -> list[Path]:
@@ -109,6 +109,7 @@ class RootListing:
 
     @cached_property
     def _plain(self) -> FilesByKey:
+        """The media files and the folders of frames outside archives, except for clips that `cut` has written."""
         root = Path(self._root)
         has_clips = cache(lambda folder: folder != root and (folder / CUT_JOURNAL_NAME).exists())
         found = set()
@@ -134,51 +135,96 @@ class RootListing:
 
     @cached_property
     def _cheaply_packed(self) -> FilesByKey:
+        """The videos in the archives that can be listed without decompressing them."""
         archives = (archive for archive in self._archives if not is_unlisted(Video(archive)))
         return _group_by_key(path for archive in archives for path in _list_packed_videos(archive, warns=False))
 
     def find_moved(self, paths: Collection[str]) -> dict[str, str]:
-        """Return `{missing path: its file under root}`, by the rule that matches names with saved videos."""
-        root = self._root
-        names = {path: path.removeprefix(f"{root.rstrip('/')}/") for path in paths if not is_remote(path)}
+        """Given all paths of a table, return {missing path: the file under the root that has its name}."""
+        prefix = f"{self._root.rstrip('/')}/"
+        names = {path: path.removeprefix(prefix) for path in paths if not is_remote(path)}
         present = set(filter(path_exists, names))
-        tails = {path: find_longest_tail(path, root) for path in names if path not in present}
-        if not tails:
+        if len(present) == len(names):
             return {}
-        by_key = self._plain if all(_get_stem(path) in self._plain for path in tails) else self._packed | self._plain
-        known = [*(file for key, files in by_key.items() if isinstance(key, str) for file in files), *present]
-        known += [tail for tail in tails.values() if tail]  # a tail may be a folder of frames
-        files = {str(absolute_path(file)): file for file in known}
-        matches = VideoNames(list(map(describe_file, sorted(files)))).match_all(names.values())
-        # If relative paths do start at the root, a missing one is not the file of the same name in another subfolder.
-        is_prefix = any(Path(path).is_relative_to(root) for path in present)
-        moved = {}
-        foreign = []  # paths that share only their end with their match
+        moves = self._match_missing(names, present)
+        if any(Path(path).is_relative_to(self._root) for path in present):
+            # The table's relative paths do start at the root, so a missing cam1/a.mp4 is not cam2/a.mp4.
+            moves = [move for move in moves if not (move.is_foreign and move.is_relative)]
+        present_outside_root = [path for path in present if not path.startswith(prefix)]
+        moves = _drop_contested_moves(moves, present_outside_root)
+        _report_moves(moves)
+        return {move.path: move.file for move in moves}
+
+    def _match_missing(self, names: dict[str, str], present: set[str]) -> list[_Move]:
+        """Return a move for each missing path that matches exactly one file, by the rules of `VideoNames`.
+
+        Args:
+            names: {path: the path without the root}, for all local paths of the table.
+            present: The paths that exist.
+        """
+        tails = {path: find_longest_tail(path, self._root) for path in names if path not in present}
+        known_files = [*self._list_candidates(tails.keys()), *present]
+        known_files += filter(None, tails.values())  # a tail may be a folder of frames
+        by_absolute_path = {str(absolute_path(file)): file for file in known_files}
+        videos = [describe_file(path) for path in sorted(by_absolute_path)]
+        matches = VideoNames(videos).match_all(names.values())
+        moves = []
         for path, tail in tails.items():
-            match = matches[names[path]]
-            candidates = [files[video.path] for video in match.videos]
-            if len(candidates) > 1 and tail in candidates:  # root/a.mp4 rather than root/other/a.mp4
-                candidates = [str(tail)]
-            is_relative = names[path] != path and not PureWindowsPath(names[path]).anchor
-            if len(candidates) == 1 and not (match.is_foreign and is_prefix and is_relative):
-                moved[path] = candidates[0]
-                if match.is_foreign:
-                    foreign.append(path)
-        # A file that would stand for two full paths stands for neither.
-        full_paths = [*(path for path in present if names[path] == path), *(moved[path] for path in foreign)]
-        claims = Counter(map(os.path.realpath, full_paths))
-        for path in foreign:
-            if claims[os.path.realpath(moved[path])] > 1:
-                del moved[path]
-        if moved:
-            old, new = map(escape_unprintable, next(iter(moved.items())))
-            log.warning(
-                "%s found by name under the video root: %s → %s", pluralize(len(moved), "missing video"), old, new
-            )
-        return moved
+            name = names[path]
+            files = [by_absolute_path[video.path] for video in matches[name].videos]
+            if tail is not None and tail in files:  # prefer root/a.mp4 to root/other/a.mp4
+                files = [tail]
+            if len(files) == 1:
+                is_relative = name != path and not PureWindowsPath(name).anchor
+                moves.append(_Move(path, files[0], matches[name].is_foreign, is_relative))
+        return moves
+
+    def _list_candidates(self, missing_paths: Iterable[str]) -> list[str]:
+        """Return the videos under the root. Archives are listed only if a missing path's stem fits no plain file."""
+        by_key = self._plain
+        if any(_get_stem(path) not in self._plain for path in missing_paths):
+            by_key = self._packed | self._plain
+        stems = [key for key in by_key if isinstance(key, str)]
+        return [file for stem in stems for file in by_key[stem]]
+
+
+class _Move(NamedTuple):
+    """A missing path of a table, and the file under the root that matches it."""
+
+    path: str
+    file: str
+    is_foreign: bool  # the path and the file share only their last components
+    is_relative: bool  # the table gives the path relative to the root
+
+
+def _drop_contested_moves(moves: list[_Move], taken_files: list[str]) -> list[_Move]:
+    """Drop the foreign matches whose file is also claimed by another path: /x/a.mp4 and /y/a.mp4 are two videos."""
+    claimed_files = taken_files + [move.file for move in moves if move.is_foreign]
+    claims = Counter(map(os.path.realpath, claimed_files))
+    return [move for move in moves if not move.is_foreign or claims[os.path.realpath(move.file)] == 1]
+
+
+def _report_moves(moves: list[_Move]) -> None:
+    if moves:
+        old, new = escape_unprintable(moves[0].path), escape_unprintable(moves[0].file)
+        log.warning("%s found by name under the video root: %s → %s", pluralize(len(moves), "missing video"), old, new)
+
+
+def _select_by_suffix(name: str, files: list[str]) -> list[str]:
+    """Prefer the name's own suffix, and then its kind (video or audio). A name without a suffix prefers videos."""
+    audio = [file for file in files if file.lower().endswith(AUDIO_SUFFIXES)]
+    videos = [file for file in files if _is_media(file) and file not in audio]
+    if not _is_media(name):
+        return videos or files
+    file_name = _split(name)[-1]
+    exact_matches = [file for file in files if _split(file)[-1] == file_name]
+    if exact_matches:
+        return exact_matches
+    return audio if name.lower().endswith(AUDIO_SUFFIXES) else videos
 
 
 def _list_packed_videos(archive: str, *, warns: bool) -> set[str]:
+    """Return the paths of an archive's videos, audio files and folders of frames."""
     try:
         members = list_archive_files(archive)
         damage = open_archive(get_holding_file(archive)).damage
@@ -193,6 +239,7 @@ def _list_packed_videos(archive: str, *, warns: bool) -> set[str]:
 
 
 def _group_by_key(files: Iterable[str]) -> FilesByKey:
+    """Index files by their stems. A file such as `ID_START_END.mp4` is also indexed by its ID and times."""
     by_key = defaultdict[Hashable, list[str]](list)
     for file in sorted(set(files)):
         stem = _get_stem(file)

@@ -12,7 +12,7 @@ import zipfile
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from ...errors import SettingsError, missing_extra_message, one_line_message, short_repr
 from ...outputs.segments.csv import is_escaped
@@ -24,6 +24,9 @@ log = logging.getLogger(__name__)
 
 MAX_PREAMBLE_LINES = 20  # without a header or an obvious path by then, the file is read as a plain list
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
+LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
+LIST_COMMENT = re.compile(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)")  # includes M3U directives, but not `# a.mp4`
+FORMULA_WITHOUT_VALUE = re.compile(rb"</f>(<v ?/>)?</c>")  # in the XML of an Excel sheet
 NUMBER = r"\d+(?:\.\d+)?"
 # Annotation files without a header: {line pattern: constant cells}
 HEADERLESS_FORMATS = {
@@ -50,69 +53,120 @@ def read_text_rows(
         fields: The columns that a `video_root` pattern names. A line that has them all is the header.
     """
     numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
-    preamble: list[tuple[int, str]] = []
-    names: list[str] = []  # a tentative header: from a comment, or a list's single column
-    separator = ""
-    for number, line in numbered:
+    return _TextFormatDetector(is_name, separators, fields).read_rows(numbered)
+
+
+class _Header(NamedTuple):
+    names: list[str]
+    separator: str
+
+
+class _TextFormatDetector:
+    """Inspects a file line by line, until a line reveals the format. See `read_text_rows` for the arguments."""
+
+    def __init__(self, is_name: Callable[[str], bool], separators: str, fields: Sequence[str]) -> None:
+        self._is_name = is_name
+        self._separators = separators
+        self._fields = fields
+        # The lines that have revealed nothing. They are either a title or the first entries of a plain list.
+        self._preamble: list[tuple[int, str]] = []
+        # A header that does not prove that the file is a table: it is in a comment, or names only a path column.
+        self._tentative_header: _Header | None = None
+
+    def read_rows(self, lines: NumberedLines) -> Iterable[TableRow]:
+        """Return the rows in the detected format. If no line reveals a format, the file is a plain list."""
+        for number, line in lines:
+            if not line.strip():
+                continue
+            rows = self._try_known_formats(number, line, lines)
+            if rows is None:
+                rows = self._try_table(number, line, lines)
+            if rows is not None:
+                return rows
+            if len(self._preamble) == MAX_PREAMBLE_LINES:
+                break
+        if self._tentative_header is None:
+            if not self._preamble:
+                raise SettingsError("the list is empty")
+            _check_has_no_labels(self._preamble, self._separators, self._is_name)
+        return self._read_as_list(lines)
+
+    def _try_known_formats(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
+        """Return the file's rows if this line names an existing file, or starts JSON, an EDL or a label file."""
         text = line.strip()
-        rest = chain([(number, line)], numbered)
-        if not text:
-            continue
+        lines = chain([(number, line)], following)
         if "\0" in text:
             raise SettingsError(
                 "not a text file; is it a video? Give videos without this option. "
                 "A list in UTF-16 needs a byte order mark: save it as UTF-8"
             )
-        if is_name(text):
-            return _read_list_rows(chain(preamble, rest), is_name)
+        if self._is_name(text):
+            return self._read_as_list(lines)
         if JSON_START.match(text) and not has_media_suffix(text):
-            return _read_json_rows(rest)
+            return _read_json_rows(lines)
         if is_edl_line(text):
-            return read_edl_rows(rest, is_name)
-        if not names:
-            malformed = (entry for entry in preamble if re.search(r"\t\d|>", entry[1]))  # broken labels, not a title
-            labels = read_label_rows(text, chain(malformed, rest))
-            if labels is not None:
-                return labels
-        if not preamble and CUT_LIST.fullmatch(text):
-            preamble.append((number, line))
-            continue
-        is_comment = text.startswith("#") and not looks_like_path(text)
-        is_first = not names and all(line.lstrip().startswith("#") for _, line in preamble)
-        candidate = text.lstrip("# ") if is_comment else line.strip(" \r\n")
-        header = _parse_header(candidate, separators, fields, is_first=is_first)
-        if header and is_comment:
-            if len(header[0]) > 1:
-                names, separator = header
-            continue
-        if header:
-            names, separator = header
-            if len(names) > 1 or column_role(names[0]) not in PATH_ROLES:
-                return _read_csv_rows(names, separator, numbered, is_name)
-            preamble = []
-            continue
-        if not is_comment:
-            if 1 < len(names) <= len(_split_cells(text, separator)):
-                return _read_csv_rows(names, separator, rest, is_name)
-            for pattern in HEADERLESS_FORMATS:
-                if re.fullmatch(pattern, text):
-                    return _read_headerless_rows(pattern, rest)
-            _check_is_path(f"line {number}", text, separators)
-            if looks_like_path(text):
-                _check_has_no_labels([(number, line)], separators, is_name)
-                return _read_list_rows(chain(preamble, rest), is_name)
-        preamble.append((number, line))
-        if len(preamble) == MAX_PREAMBLE_LINES:
-            break
-    if not (preamble or names):
-        raise SettingsError("the list is empty")
-    if not names:
-        _check_has_no_labels(preamble, separators, is_name)
-    return _read_list_rows(chain(preamble, numbered), is_name)
+            return read_edl_rows(lines, self._is_name)
+        if self._tentative_header is not None:
+            return None
+        # A malformed label above this line must be reported, and not skipped as a title.
+        malformed = [(position, above) for position, above in self._preamble if LABEL_FRAGMENT.search(above)]
+        return read_label_rows(text, chain(malformed, lines))
+
+    def _try_table(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
+        """Return the file's rows if this line is the header or the first row. Otherwise, remember the line."""
+        text = line.strip()
+        if not self._preamble and CUT_LIST.fullmatch(text):
+            self._preamble.append((number, line))
+            return None
+        if text.startswith("#") and not looks_like_path(text):
+            self._remember_comment(number, line)
+            return None
+        header = self._find_header(line.strip(" \r\n"))  # a leading tab marks an unnamed column
+        if header is None:
+            return self._try_first_row(number, line, following)
+        if len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES:
+            self._tentative_header = header
+            self._preamble = []
+            return None
+        return _read_csv_rows(header, following, self._is_name)
+
+    def _try_first_row(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
+        """Return the file's rows if this line is clearly data. Otherwise, add the line to the preamble."""
+        text = line.strip()
+        lines = chain([(number, line)], following)
+        header = self._tentative_header
+        if header is not None and len(header.names) > 1:
+            has_all_columns = len(_split_cells(text, header.separator)) >= len(header.names)
+            if has_all_columns:
+                return _read_csv_rows(header, lines, self._is_name)
+        for pattern in HEADERLESS_FORMATS:
+            if re.fullmatch(pattern, text):
+                return _read_headerless_rows(pattern, lines)
+        _check_is_path(f"line {number}", text, self._separators)
+        if looks_like_path(text):
+            _check_has_no_labels([(number, line)], self._separators, self._is_name)
+            return self._read_as_list(lines)
+        self._preamble.append((number, line))
+        return None
+
+    def _remember_comment(self, number: int, line: str) -> None:
+        header = self._find_header(line.strip().lstrip("# "))
+        if header is None:
+            self._preamble.append((number, line))
+        elif len(header.names) > 1:
+            self._tentative_header = header
+
+    def _find_header(self, text: str) -> _Header | None:
+        follows_only_comments = all(line.lstrip().startswith("#") for _, line in self._preamble)
+        is_first = self._tentative_header is None and follows_only_comments
+        return _parse_header(text, self._separators, self._fields, is_first=is_first)
+
+    def _read_as_list(self, lines: NumberedLines) -> Iterator[TableRow]:
+        return _read_list_rows(chain(self._preamble, lines), self._is_name)
 
 
 def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name: Callable[[str], bool]) -> None:
-    """Raise SettingsError if the first lines, which name no files, all have several cells: `34001;Swiping Left`."""
+    """Raise SettingsError if a plain list seems to be a table without a header, such as `34001;Swiping Left`."""
     texts = [line.strip() for _, line in lines if not line.startswith("#")]
     if not texts or any(map(has_media_suffix, texts)):
         return
@@ -120,14 +174,16 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         rows = [_split_cells(text, separator) for text in texts]
         if any(len(cells) < 2 for cells in rows):
             continue
-        may_be_one_name = separator in ", " or looks_like_path(texts[0])
-        if not may_be_one_name or any(is_name(cells[0]) for cells in rows):
-            others = [f"column_{number}" for number in range(2, len(rows[0]))]
-            header = separator.join(["path", *others, "label"])
-            raise SettingsError(
-                f"{short_repr(texts[0])} is no file, but may be a name and a label",
-                hints=[f"name the columns in a line above, such as {header}"],
-            )
+        # Commas and spaces are common in file names. They separate cells only if a first cell names a file.
+        may_be_one_name = separator in (",", " ") or looks_like_path(texts[0])
+        if may_be_one_name and not any(is_name(cells[0]) for cells in rows):
+            continue
+        middle_names = [f"column_{number}" for number in range(2, len(rows[0]))]
+        header = separator.join(["path", *middle_names, "label"])
+        raise SettingsError(
+            f"{short_repr(texts[0])} is no file, but may be a name and a label",
+            hints=[f"name the columns in a line above, such as {header}"],
+        )
 
 
 def _split_cells(line: str, separator: str) -> list[str]:
@@ -137,19 +193,36 @@ def _split_cells(line: str, separator: str) -> list[str]:
         return [line]
 
 
-def _parse_header(text: str, separators: str, fields: Sequence[str], *, is_first: bool) -> tuple[list[str], str] | None:
-    """Return (column names, separator) if the line is a header."""
+def _parse_header(text: str, separators: str, fields: Sequence[str], *, is_first: bool) -> _Header | None:
+    """Split a line at the separator that gives the most cells. Return None if the cells are not column names."""
     separator = max(separators, key=lambda candidate: len(_split_cells(text, candidate)))
     names = _split_cells(text, separator)
     if fields and set(fields) <= set(names):
-        return names, separator
-    if len(names) == 1:  # `path start end` or `path label`, but not a title such as `Start of the film`
+        return _Header(names, separator)
+    if len(names) == 1:
         words = _split_cells(text, " ")
-        roles = {column_role(word) for word in words}
-        is_known = len(words) > 1 and (words[0] == "path" or words[:2] == ["start_seconds", "end_seconds"])
-        if is_known or ("" not in roles and roles & set(PATH_ROLES) and roles & {"start", "end"}):
-            return words, " "
-    return (names, separator) if is_header(names, is_first=is_first) and not looks_like_path(text) else None
+        if _is_space_separated_header(words):
+            return _Header(words, " ")
+    if is_header(names, is_first=is_first) and not looks_like_path(text):
+        return _Header(names, separator)
+    return None
+
+
+def _is_space_separated_header(words: list[str]) -> bool:
+    """Accept `video start end` or `path label`, but not a title such as `Start of the film`."""
+    if len(words) < 2:
+        return False
+    if words[0] == "path" or words[:2] == ["start_seconds", "end_seconds"]:
+        return True
+    roles = {column_role(word) for word in words}
+    has_unknown_word = "" in roles
+    has_path = not roles.isdisjoint(PATH_ROLES)
+    has_time = "start" in roles or "end" in roles
+    return has_path and has_time and not has_unknown_word
+
+
+def _starts_with_two_times(cells: list[str]) -> bool:
+    return len(cells) >= 2 and all(try_parse_time(cell) is not None for cell in cells[:2])
 
 
 def _check_is_path(place: str, text: str, separators: str) -> None:
@@ -161,16 +234,16 @@ def _check_is_path(place: str, text: str, separators: str) -> None:
         if len(cells) < 2:
             continue
         path, *others = cells
-        may_have_times = separator != " " or "." in text
-        are_times = may_have_times and len(others) > 1 and None not in map(try_parse_time, others[:2])
-        is_pair = may_have_times and None not in map(try_parse_time, cells[:2])
-        if is_pair and not are_times:
+        may_have_times = separator != " " or "." in text  # `take 1 2` is a plausible name
+        has_times_after_path = may_have_times and _starts_with_two_times(others)
+        starts_with_times = may_have_times and _starts_with_two_times(cells)
+        if starts_with_times and not has_times_after_path:
             header = separator.join(("start_seconds", "end_seconds", "label")[: len(cells)])
             raise SettingsError(
                 f"{place}: {short_repr(text)} may be a start and an end, a start and a duration, or a name and a "
                 f"label; name the columns in a line above, such as {header}"
             )
-        if has_media_suffix(path) or are_times:
+        if has_media_suffix(path) or has_times_after_path:
             names = ("path", "label") if len(others) == 1 else ("path", "start_seconds", "end_seconds")
             header = separator.join(names)
             raise SettingsError(
@@ -185,7 +258,7 @@ def _read_list_rows(lines: NumberedLines, is_name: Callable[[str], bool]) -> Ite
         if text.startswith(("#", '"')) and not is_name(text):
             if text.count('"') == 2 and text.endswith('"'):  # Windows' "Copy as path" adds quotes
                 text = text[1:-1].strip()
-            elif re.match(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)", text):  # comments and M3U directives
+            elif LIST_COMMENT.match(text):
                 continue
         if text:
             yield TableRow(f"line {number}", {"path": text})
@@ -199,48 +272,92 @@ def _read_headerless_rows(pattern: str, lines: NumberedLines) -> Iterator[TableR
             raise SettingsError(f"line {number}: expected the format of the first line, found {short_repr(line)}")
 
 
-def _read_csv_rows(
-    names: list[str], separator: str, lines: NumberedLines, is_name: Callable[[str], bool]
-) -> Iterator[TableRow]:
-    """Yield the rows below the header. Raises SettingsError if a row has more cells than there are columns."""
-    while not names[-1]:  # spreadsheets export trailing empty columns
+def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str], bool]) -> Iterator[TableRow]:
+    """Yield the rows below the header. Raises SettingsError for a row that is malformed."""
+    separator = header.separator
+    names = _without_trailing_blanks(header.names)
+    _check_unique_names(names)
+    first_number, first_line = next(lines, (0, ""))
+    if _starts_with_row_number(first_line, separator, len(names)):
+        names = ["", *names]
+    is_first_column_text = names[0] != "" and not column_role(names[0])
+    names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
+
+    texts = chain([first_line], (line for _, line in lines))
+    for record in _iter_csv_records(texts, separator, first_number):
+        if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
+            continue
+        _check_record(record, names, separator)
+        values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
+        padded = chain(values, repeat(""))
+        yield TableRow(f"line {record.first_line}", dict(zip(names, padded, strict=False)), separator)
+
+
+def _without_trailing_blanks(names: list[str]) -> list[str]:
+    """Remove the unnamed columns that spreadsheets export at the end of a header."""
+    names = names.copy()
+    while not names[-1]:
         names.pop()
+    return names
+
+
+def _check_unique_names(names: list[str]) -> None:
+    """Raise SettingsError if a column with a role, such as `start`, occurs twice."""
     for name in names:
         if names.count(name) > 1 and column_role(name):
             raise SettingsError(f"two columns are called {name!r}; rename or remove one")
-    first, line = next(lines, (0, ""))
-    if re.match(r'"\d+"', line) and len(_split_cells(line, separator)) == len(names) + 1:  # R adds row numbers
-        names = ["", *names]
-    allows_comments = not names[0] or bool(column_role(names[0]))  # the first cell of `tag,path` may be `# dog`
-    names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
-    number = first
-    texts = chain([line], (line for _, line in lines))
+
+
+def _starts_with_row_number(line: str, separator: str, num_columns: int) -> bool:
+    """Detect the quoted row numbers that R writes, which have no column in the header."""
+    return re.match(r'"\d+"', line) is not None and len(_split_cells(line, separator)) == num_columns + 1
+
+
+class _CsvRecord(NamedTuple):
+    cells: list[str]
+    first_line: int
+    last_line: int  # a quoted cell may span several lines
+
+
+def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int) -> Iterator[_CsvRecord]:
+    """Parse CSV lines, which are numbered from `first_number`, and skip blank records."""
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
+    number = first_number
     try:
         for cells in reader:
-            place = f"line {number}"
-            number = first + reader.line_num  # of the next row: a quoted cell may span several lines
-            filled = [cell for cell in cells if cell.strip()]
-            if not filled:
-                continue
-            is_comment = allows_comments and cells[0].startswith("# ")
-            if len(filled) == 1:
-                is_comment = cells[0].startswith("#")
-            if is_comment and not is_name(cells[0]):
-                continue
-            if "\n" in "".join(filled) and any(_contains_rows(cell, separator) for cell in filled):
-                raise SettingsError(f"{place}: a cell continues to line {number - 1}; double any quotes inside cells")
-            if any(cells[len(names) :]):
-                counts = f"{len(cells)} cells, but {len(names)} columns ({', '.join(names)})"
-                raise SettingsError(f"{place}: {counts}; a cell with {separator!r} in it needs quotes")
-            values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in cells)
-            yield TableRow(place, dict(zip(names, chain(values, repeat("")), strict=False)), separator)
+            next_number = first_number + reader.line_num
+            if "".join(cells).strip():
+                yield _CsvRecord(cells, number, next_number - 1)
+            number = next_number
     except csv.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
 
 
+def _is_comment(cells: list[str], is_first_column_text: bool) -> bool:
+    """Return whether a CSV record is a comment. Below the header `tag,path`, the record `# dog,a.mp4` is data."""
+    if not cells[0].startswith("#"):
+        return False
+    has_other_cells = any(cell.strip() for cell in cells[1:])
+    if not has_other_cells:
+        return True
+    return cells[0].startswith("# ") and not is_first_column_text
+
+
+def _check_record(record: _CsvRecord, names: list[str], separator: str) -> None:
+    """Raise SettingsError if a CSV record has a stray quote, or more cells than there are columns."""
+    cells, first_line, last_line = record
+    for cell in cells:
+        if "\n" in cell and cell.strip() and _contains_rows(cell, separator):
+            raise SettingsError(
+                f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
+            )
+    if any(cells[len(names) :]):
+        counts = f"{len(cells)} cells, but {len(names)} columns ({', '.join(names)})"
+        raise SettingsError(f"line {first_line}: {counts}; a cell with {separator!r} in it needs quotes")
+
+
 def _number_repeated(names: list[str]) -> list[str]:
-    """Keep all columns of one name, as `label` and `label_2`."""
+    """Make repeated column names unique: the second `label` becomes `label_2`."""
     numbered = []
     for index, name in enumerate(names):
         occurrence = names[: index + 1].count(name)
@@ -256,7 +373,7 @@ def _contains_rows(cell: str, separator: str) -> bool:
 
 
 def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
-    """Yield the rows of a JSON document, or stream those of a JSON Lines file."""
+    """Yield the rows of a JSON document or a JSON Lines file. JSON Lines is read one line at a time."""
     number, first = next(lines)
     try:
         json.loads(first)
@@ -266,25 +383,32 @@ def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
     for number, text in lines:
         if not text.strip():
             continue
-        try:
-            value = json.loads(text.strip())
-        except json.JSONDecodeError as error:
-            place = f"line {number + error.lineno - 1}"
-            raise SettingsError(f"{place}: invalid JSON ({error.msg}, column {error.colno})") from None
-        except RecursionError:
-            raise SettingsError(f"line {number}: this JSON is nested too deeply") from None
-        if value == []:  # a table without rows
-            continue
-        if isinstance(value, dict) and "OTIO_SCHEMA" in value:
-            raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
-        items = _find_video_items(value)
-        if not items:
-            items = value if isinstance(value, list) else [value]
-        items = [{"path": item} if isinstance(item, str) else item for item in items]
-        if not (items and all(isinstance(item, dict) for item in items)):
-            raise SettingsError(f"line {number}: expected objects with a path, or a list of paths")
+        items = _list_json_items(_parse_json(text, number), number)
         for position, item in enumerate(items, 1):
             yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
+
+
+def _parse_json(text: str, line_number: int) -> Any:
+    try:
+        return json.loads(text.strip())
+    except json.JSONDecodeError as error:
+        place = f"line {line_number + error.lineno - 1}"
+        raise SettingsError(f"{place}: invalid JSON ({error.msg}, column {error.colno})") from None
+    except RecursionError:
+        raise SettingsError(f"line {line_number}: this JSON is nested too deeply") from None
+
+
+def _list_json_items(value: Any, line_number: int) -> list[dict[str, Any]]:
+    """Return the table rows in a JSON value, each as {column: cell}."""
+    if isinstance(value, dict) and "OTIO_SCHEMA" in value:
+        raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
+    items = _find_video_items(value)
+    if not items:
+        items = value if isinstance(value, list) else [value]
+    rows = [{"path": item} if isinstance(item, str) else item for item in items]
+    if not all(isinstance(row, dict) for row in rows):
+        raise SettingsError(f"line {line_number}: expected objects with a path, or a list of paths")
+    return rows
 
 
 def _flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
@@ -302,41 +426,76 @@ def _find_video_items(value: Any) -> list[Any]:
         return value if any(map(_names_video, value)) else []
     if not isinstance(value, dict):
         return []
-    members = list(value.values())
-    rows = [value]
-    columns = [list(member.values()) if isinstance(member, dict) else member for member in members]
-    are_lists = all(isinstance(column, list) for column in columns)
-    if are_lists and len(set(map(len, columns))) == 1 and any(map(column_role, value)):
-        rows = [dict(zip(value, cells, strict=True)) for cells in zip(*columns, strict=True)]  # columnar, as in pandas
-    if any(map(_names_video, rows)) or {"start", "end"} & set(map(column_role, value)):
+    rows = _object_to_rows(value)
+    has_times = any(column_role(key) in ("start", "end") for key in value)
+    if has_times or any(map(_names_video, rows)):
         return rows
-    are_flat = [isinstance(row, dict) and not all(isinstance(cell, dict) for cell in row.values()) for row in members]
-    if all(are_flat):
+    if all(map(_is_json_row, value.values())):
         # The keys are video names, as in ActivityNet, or the indices of rows that name their own video.
         return [row if _names_video(row) else {"video_id": key, **row} for key, row in value.items()]
-    items = [*chain(*columns)] if are_lists and not any(map(column_role, value)) else []
-    if items and all(isinstance(item, str) for item in items):
-        return items  # {split: [videos or IDs]}
-    return _join_lists([_find_video_items(member) for member in members])
+    names = _list_names_in_splits(value)
+    if names:
+        return names
+    lists = [_find_video_items(member) for member in value.values()]
+    _add_times_to_captions(lists)
+    return list(chain.from_iterable(lists))
 
 
-def _join_lists(lists: list[list[Any]]) -> list[Any]:
-    """Concatenate the lists of one document. MSR-VTT's `sentences` take the times of their entry in `videos`."""
-    ranges = defaultdict[str, list[dict[str, Any]]](list)
-    untimed = []
+def _get_member_lists(value: dict[str, Any]) -> list[list[Any]]:
+    """Return each member of a JSON object as a list of its values, or [] if any member is a scalar."""
+    lists = []
+    for member in value.values():
+        if isinstance(member, dict):
+            lists.append(list(member.values()))
+        elif isinstance(member, list):
+            lists.append(member)
+        else:
+            return []
+    return lists
+
+
+def _object_to_rows(value: dict[str, Any]) -> list[dict[str, Any]]:
+    """Transpose an object of columns, as pandas writes it, into rows. Any other object is a single row."""
+    columns = _get_member_lists(value)
+    have_same_length = len({len(column) for column in columns}) == 1
+    if have_same_length and any(map(column_role, value)):
+        return [dict(zip(value, cells, strict=True)) for cells in zip(*columns, strict=True)]
+    return [value]
+
+
+def _is_json_row(value: Any) -> bool:
+    """Return whether a value is an object with cells, rather than a mere container of other objects."""
+    return isinstance(value, dict) and any(not isinstance(cell, dict) for cell in value.values())
+
+
+def _list_names_in_splits(value: dict[str, Any]) -> list[str]:
+    """Return the names in an object such as `{"train": ["a", "b"], "test": ["c"]}`, or [] for any other object."""
+    if any(map(column_role, value)):
+        return []
+    items = list(chain.from_iterable(_get_member_lists(value)))
+    return items if all(isinstance(item, str) for item in items) else []
+
+
+def _add_times_to_captions(lists: list[list[Any]]) -> None:
+    """Copy a video's only time range into its captions. MSR-VTT has separate lists of `videos` and `sentences`."""
+    ranges_by_video = defaultdict[str, list[dict[str, Any]]](list)
+    untimed_rows = []
     for items in lists:
         rows = [item for item in items if isinstance(item, dict) and "video_id" in item]
-        times = [{name: row[name] for name in row if column_role(name) in ("start", "end")} for row in rows]
-        if not any(times):
-            untimed += rows
-            continue
-        for row, cells in zip(rows, times, strict=True):
-            ranges[cell_text(row["video_id"])].append(cells)
-    for row in untimed:
-        candidates = ranges[cell_text(row["video_id"])]
-        if len(candidates) == 1 and row.keys() & {"caption", "sentence"}:
-            row.update(candidates[0])
-    return list(chain.from_iterable(lists))
+        if any(map(_get_time_cells, rows)):
+            for row in rows:
+                ranges_by_video[cell_text(row["video_id"])].append(_get_time_cells(row))
+        else:
+            untimed_rows += rows
+    for row in untimed_rows:
+        ranges = ranges_by_video[cell_text(row["video_id"])]
+        is_caption = "caption" in row or "sentence" in row
+        if is_caption and len(ranges) == 1:
+            row.update(ranges[0])
+
+
+def _get_time_cells(row: dict[str, Any]) -> dict[str, Any]:
+    return {name: cell for name, cell in row.items() if column_role(name) in ("start", "end")}
 
 
 def _names_video(item: Any) -> bool:
@@ -365,11 +524,20 @@ def read_workbook_rows(
     file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str] = ()
 ) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
+    rows = _choose_sheet(_load_sheets(file))
+    text = io.StringIO()
+    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(rows)
+    text.seek(0)
+    return read_text_rows(text, is_name, separators="\t", fields=fields)
+
+
+def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
+    """Return the rows of each sheet of an Excel workbook, by the sheet's title."""
     try:
         import openpyxl
 
         with zipfile.ZipFile(file) as parts:
-            texts = [parts.read(name) for name in parts.namelist() if "/worksheets/" in name]
+            sheet_xmls = [parts.read(name) for name in parts.namelist() if "/worksheets/" in name]
         sheets = openpyxl.load_workbook(file, read_only=True, data_only=True).worksheets
         for sheet in sheets:
             sheet.reset_dimensions()  # some programs declare wrong dimensions
@@ -378,25 +546,33 @@ def read_workbook_rows(
         raise SettingsError(f"{missing_extra_message('a workbook', 'xlsx')}; or save as CSV") from None
     except Exception as error:  # a corrupt archive can raise anything
         raise SettingsError(f"not an Excel workbook ({one_line_message(error)}); save it as .xlsx or CSV") from None
-    if any(re.search(rb"</f>(<v ?/>)?</c>", text) for text in texts):  # a cell that ends after its formula
+    if any(map(FORMULA_WITHOUT_VALUE.search, sheet_xmls)):
         raise SettingsError("formulas without their values; open the workbook in Excel or LibreOffice, and save it")
-    tables = {title: rows for title, rows in tables.items() if any(any(row) for row in rows)} or {"": []}
-    titles = []
-    for title, rows in tables.items():
-        first_cells = chain.from_iterable(rows[:MAX_PREAMBLE_LINES])
-        if any(column_role(cell) or has_media_suffix(cell) for cell in first_cells):
-            titles.append(title)
-    titles = titles or list(tables)
+    return tables
+
+
+def _choose_sheet(sheets: dict[str, list[list[str]]]) -> list[list[str]]:
+    """Return the rows of the first sheet that lists videos, or else of the first sheet that is not empty."""
+    titles = [title for title, rows in sheets.items() if _lists_videos(rows)]
+    if not titles:
+        titles = [title for title, rows in sheets.items() if any(chain.from_iterable(rows))]
+    if not titles:
+        return []
     if len(titles) > 1:
         log.warning("only the sheet %r is read, not %s", titles[0], ", ".join(map(repr, titles[1:])))
-    text = io.StringIO()
-    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(tables[titles[0]])
-    text.seek(0)
-    return read_text_rows(text, is_name, separators="\t", fields=fields)
+    return sheets[titles[0]]
+
+
+def _lists_videos(rows: list[list[str]]) -> bool:
+    first_cells = chain.from_iterable(rows[:MAX_PREAMBLE_LINES])
+    return any(column_role(cell) or has_media_suffix(cell) for cell in first_cells)
 
 
 def _excel_cell_text(cell: Any) -> str:
-    """Return a cell as a string, appending a question to ambiguous times so that parsing them fails with it."""
+    """Return a cell as a string.
+
+    A question is appended to an ambiguous time. Parsing the time then fails, and the error shows the question.
+    """
     text = cell_text(cell.value)
     if isinstance(cell.value, (datetime.time, datetime.timedelta)) and "s" not in cell.number_format.lower():
         return f"{text} (hours and minutes, or minutes and seconds?)"  # Excel reads 1:30 as hours and minutes
