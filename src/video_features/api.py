@@ -174,7 +174,7 @@ def extract(
         paths: One or more inputs: video or audio files (paths or URLs), `Video` objects for time ranges, folders of
             videos or images, or uint8 RGB frames: an array or tensor (T, H, W, 3) or (T, 3, H, W), a list of such
             frames, or PIL images. URLs may be globs, such as `s3://bucket/videos/*.mp4`. The outputs of a single array
-            are named `array`, and those of a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
+            are named `array`, or for a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
             choose the names. Also tar, ZIP and Parquet files, their members (`shard.tar/a.mp4`), `.npy` files of
             frames, and videos in memory: bytes, a binary file, a cell of `datasets`, or torchcodec's `VideoDecoder`.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
@@ -201,7 +201,7 @@ def extract(
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.
         token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
-        normalize: Whether to scale embeddings to unit length, for your own models and those with a text encoder.
+        normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
@@ -357,7 +357,7 @@ def load(
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
         modules: Names of submodules. `Features.values` has the output of each under its name.
         token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
-        normalize: Whether to scale embeddings to unit length, for your own models and those with a text encoder.
+        normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
@@ -585,12 +585,7 @@ def embed_text(
         similarity = clip.extract("video.mp4").embeddings @ embed_text(clip, "a dog jumps over a fence")[0]
         ```
     """
-    # A name has no spaces, unless it is the path of a checkpoint folder.
-    is_text = not isinstance(feature, str) or (" " in feature.strip() and not is_input_path(feature))
-    if isinstance(texts, Extractor):
-        raise SettingsError("the arguments are swapped: the extractor comes first, as in embed_text(extractor, texts)")
-    if is_text and not isinstance(feature, Extractor) and isinstance(texts, str) and texts in list_names():
-        raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
+    _check_not_swapped(feature, texts)
     texts = list(texts) if isinstance(texts, Iterable) and not isinstance(texts, str) else [texts]
     if not texts or not all(isinstance(text, str) and text.strip() for text in texts):
         raise SettingsError("texts must be one or more non-empty strings")
@@ -598,7 +593,7 @@ def embed_text(
         model=model,
         weights=weights,
         recipe=recipe,
-        pool=DEFAULT if pool == "tokens" else pool,  # those of the text, and not of the frames
+        pool=DEFAULT if pool == "tokens" else pool,  # here it means the text's tokens, not the frames' tokens
         normalize=normalize,
         precision=precision,
     )
@@ -632,6 +627,18 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
     if features and loaded:
         keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
     return Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
+
+
+def _check_not_swapped(feature: object, texts: object) -> None:
+    """Raise SettingsError for `embed_text(texts, feature)`."""
+    if isinstance(texts, Extractor):
+        raise SettingsError("the arguments are swapped: the extractor comes first, as in embed_text(extractor, texts)")
+    if isinstance(feature, str):  # a name has no spaces, unless it is the path of a checkpoint folder
+        looks_like_text = " " in feature.strip() and not is_input_path(feature)
+    else:
+        looks_like_text = not isinstance(feature, Extractor)
+    if looks_like_text and isinstance(texts, str) and texts in list_names():
+        raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
 
 
 def _drop_defaults(**keywords: Any) -> dict[str, Any]:

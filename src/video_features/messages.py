@@ -93,14 +93,14 @@ AnyHint = str | Hint | Alternatives  # a string is plain text, not a template
 
 
 def either(*hints: str | Hint) -> Alternatives:
-    """Return hints that are joined by ", or", and of which a command keeps those that it can follow."""
+    """Return alternative hints, joined by ", or". A command omits the alternatives that it cannot follow."""
     return tuple(hint if isinstance(hint, Hint) else Hint("{}", hint) for hint in hints)
 
 
 class Message(str):
     """A cause and its hints. As a string, it is the complete message for a Python user.
 
-    The arguments are those of `Hint`. A value that is a message or an error passes its settings and hints on, so
+    The arguments are as for `Hint`. A value that is a message or an error passes its settings and hints on, so
     `Message("{}: {}", path, error)` adds context. An f-string or `+` returns plain text instead.
     """
 
@@ -163,7 +163,7 @@ class Message(str):
 
 
 def to_message(source: object, *, hints: Iterable[AnyHint] = ()) -> Message:
-    """Return plain text, a message or an error as a message, with these hints after those that it has."""
+    """Return plain text, a message or an error as a message, and append these hints to its own."""
     if isinstance(source, BaseException) and _has_message(source):
         source = source.args[0]
     if isinstance(source, Message):

@@ -23,7 +23,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 @dataclass(frozen=True)
 class CommandOptions:
-    """The options that a command's messages may name, such as `--video-root`. None allows that of any setting."""
+    """The options that a command's messages may name, such as `--video-root`. None allows every option."""
 
     options: frozenset[str] | None
     spellings: Mapping[str, str] = field(default_factory=dict)  # see `find_spellings`
@@ -59,7 +59,7 @@ class ConfigKeys:
 
 
 Interface = CommandOptions | ConfigKeys
-EXTRACT = CommandOptions(None)  # its options are generated from the settings, including those of plug-ins
+EXTRACT = CommandOptions(None)  # its options are generated from all settings, including plug-ins' settings
 _running: Interface | None = None  # not a ContextVar: the threads of a command report problems too
 
 
@@ -75,7 +75,7 @@ def running_command(options: Interface) -> Iterator[None]:
 
 
 def render(source: str | BaseException, command: Interface | None = None) -> str:
-    """Return a message or an error as the users of a command read it, by default those of the running one."""
+    """Return a message or an error with its settings spelled for a command, by default the running command."""
     command = command or _running
     if command is None:
         return str(source)

@@ -25,7 +25,7 @@ def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | Non
 
     Args:
         written: The user's keywords, config keys or options, such as `fps`, `clip.model_name` or `--save-to`.
-        former_names: {former name: current name}, for those of one function or command.
+        former_names: {former name: current name}, for the renamed arguments of one function or command.
     """
     names = {word.rpartition(".")[2].lstrip("-").replace("-", "_") for word in written}
     spellings = {}

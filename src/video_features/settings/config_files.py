@@ -203,14 +203,8 @@ class ConfigSnapshot:
                 value = Path(value).expanduser()
             self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
-            self._settings[name] = {}
-            omitted = [*(left_to_fast or {}).get(name, ()), *list_unused_settings(settings)]
-            for field in dataclasses.fields(settings):
-                value = getattr(settings, field.name)
-                if isinstance(value, CheckpointDefault) and settings.weights:
-                    continue  # in the file, it would count as given
-                if _is_saved(settings, field) and field.name not in omitted:
-                    self._settings[name][field.name] = _to_yaml_value(value)
+            chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
+            self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
         digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
@@ -228,6 +222,18 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
     if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:
         return bool(value != field.default)  # a resumed run keeps the file that an earlier release has saved
     return bool(field.metadata["changes_values"]) or value != field.default
+
+
+def _to_yaml_section(settings: Any, omitted: Collection[str]) -> dict[str, Any]:
+    """Return the settings of one feature as they are saved in a config file."""
+    section = {}
+    for field in dataclasses.fields(settings):
+        value = getattr(settings, field.name)
+        if isinstance(value, CheckpointDefault) and settings.weights:
+            continue  # in the file, this default would count as the user's choice
+        if _is_saved(settings, field) and field.name not in omitted:
+            section[field.name] = _to_yaml_value(value)
+    return section
 
 
 def _to_yaml_value(value: Any) -> Any:

@@ -35,6 +35,15 @@ class ByteSize(int):
     """A number of bytes, which users may write as "4GB"."""
 
 
+def _means_none(value: Any, target: Any) -> bool:
+    """Return whether a value is None or a word for it, such as `null`. For a string setting, quotes keep the word."""
+    if not isinstance(value, str):
+        return value is None
+    if isinstance(value, QuotedString) and target in STRING_TYPES:
+        return False
+    return value.strip().lower() in NULL_WORDS
+
+
 def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
     """Convert the value of the setting `name` to its annotated type, or raise SettingsError.
 
@@ -50,8 +59,7 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         target: Any = Location
     else:
         target = next(option for option in options if option is not type(None))
-    is_quoted = isinstance(value, QuotedString) and target in STRING_TYPES
-    if value is None or (isinstance(value, str) and value.strip().lower() in NULL_WORDS and not is_quoted):
+    if _means_none(value, target):
         if type(None) in options:
             return None
         raise SettingsError(Message("{} needs a value", name))
@@ -273,7 +281,7 @@ def get_ordered_fields(cls: type[Any]) -> list[dataclasses.Field[Any]]:
 
 
 def get_setting_names(cls: type) -> list[str]:
-    """Return every name that a user can set in a settings class, including those of the form `field.part`."""
+    """Return every name that a user can set in a settings class, including names of the form `field.part`."""
     fields = dataclasses.fields(cls)
     names = [field.name for field in fields]
     for field in fields:
@@ -283,6 +291,16 @@ def get_setting_names(cls: type) -> list[str]:
 
 def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
     return field.metadata.get("parts", ())
+
+
+def _add_file(files: dict[str, Path], field: str, part: str, path: Path) -> None:
+    """Add the file of one part, such as `weights.rgb`, unless that part has a file. The part "" means all parts."""
+    covers_all_parts = part == "" or "" in files
+    if part in files or (files and covers_all_parts):
+        named_part = part or next(iter(files)) or "PART"
+        names = Setting(field), Setting(f"{field}.{named_part}")
+        raise SettingsError(Message("{} and {} are mutually exclusive: give each file once", *names))
+    files[part] = path
 
 
 def parse_settings(
@@ -300,7 +318,7 @@ def parse_settings(
     """
     names = get_setting_names(cls)
     hints = get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
-    main_parts = {  # of the settings that hold several files
+    main_parts = {  # {setting that holds several files: the part that its bare name means}
         field.name: field.metadata["main_part"]
         for field in dataclasses.fields(cls)  # type: ignore[arg-type]
         if _parts(field)
@@ -318,18 +336,8 @@ def parse_settings(
             parsed[field] = coerce(Setting(name), value, hints[field])
             continue
         path = coerce(Setting(name), value, Path | None)
-        if path is None:
-            continue
-        files = parsed.setdefault(field, {})
-        part = part or main_parts[field]  # "" stands for one file that holds all parts
-        if part in files or (files and "" in (part, *files)):
-            other = part or next(iter(files)) or "PART"
-            raise SettingsError(
-                Message(
-                    "{} and {} are mutually exclusive: give each file once", Setting(field), Setting(f"{field}.{other}")
-                )
-            )
-        files[part] = path
+        if path is not None:
+            _add_file(parsed.setdefault(field, {}), field, part or main_parts[field], path)
     settings = cls(**parsed)
     if isinstance(settings, FeatureSettings):
         check_given_settings(settings, [name for name, value in parsed.items() if value is not None], owner)

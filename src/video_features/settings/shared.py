@@ -22,12 +22,12 @@ class Group(Enum):
     WEIGHTS = auto()
     LAYERS = auto()  # which output of the model is saved
     RATE = auto()  # how many frames are sampled
-    FRAMES = auto()  # which ones
-    SKIPPING = auto()  # of frames, by their content
+    FRAMES = auto()  # which frames are sampled
+    SKIPPING = auto()  # which frames are skipped because of their content
     STEPS = auto()
     CLIPS = auto()
     SEGMENTS = auto()
-    REGION = auto()  # of the frame
+    REGION = auto()  # which region of the frame is used
     SIZE = auto()
     PIXELS = auto()  # what happens to a sampled frame
     RENDERING = auto()  # how a frame looks, also to the shot detector
@@ -60,7 +60,7 @@ REDECLARABLE: dict[str, tuple[str, ...]] = {
     "ClipSettings": ("stack_size", "step_size", "tail"),
     "FirstClipSettings": ("first_clip",),
 }
-# Like those above, these are in every saved config, and reach all features of a run.
+# Like the settings above, these are in every saved config, and apply to all features of a run.
 ESTABLISHED: dict[str, tuple[str, ...]] = {
     "FeatureSettings": ("fast", "segments", "per"),
     "VisualSettings": ("tone_map", "bit_depth", "background", "container_crop"),
@@ -92,7 +92,7 @@ def get_group(name: str) -> Group | None:
 
 
 def is_shared(settings: Any, name: str) -> bool:
-    """Return whether a settings object or class has the shared setting, and not its own of that name, or none."""
+    """Return whether a settings object or class has the shared setting. A family's own setting does not count."""
     base = _find_base(settings, name)
     if base is None:
         return False
@@ -113,7 +113,7 @@ def keep_own_names(cls: type[Any]) -> None:
     """Make a new subclass prefer its family's settings, constants and methods to shared settings of the same names.
 
     `@dataclass` takes each field from the first base that has it, so in `Settings(FrameSettings, Mixin)`, the shared
-    one would win. This declares the mixin's again in the subclass.
+    setting would win. To prevent that, the mixin's member is declared again in the subclass.
     """
     for name, shared in _declarations.items():
         base = _find_base(cls, name)
@@ -122,17 +122,25 @@ def keep_own_names(cls: type[Any]) -> None:
             continue
         if owner is cls:
             cls.__annotations__.setdefault(name, ClassVar[Any])
-            continue
-        own = vars(owner).get("__dataclass_fields__", {}).get(name, vars(owner)[name])
-        inherited = [getattr(other, "__dataclass_fields__", {}).get(name) for other in cls.__mro__[1:]]
-        if own is next(filter(None, inherited)):
-            continue
-        if isinstance(own, Field) and own.metadata:
-            cls.__annotations__[name] = get_type_hints(owner)[name]
-            setattr(cls, name, copy.copy(own))
         else:
-            cls.__annotations__[name] = ClassVar[Any]
-            setattr(cls, name, vars(owner)[name])
+            _redeclare(cls, name, owner)
+
+
+def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
+    """Copy a mixin's member into a subclass, unless `@dataclass` would pick the mixin's field anyway."""
+    mixin_fields = vars(mixin).get("__dataclass_fields__", {})
+    member = mixin_fields.get(name, vars(mixin)[name])
+    fields_by_base = (getattr(base, "__dataclass_fields__", {}) for base in cls.__mro__[1:])
+    inherited_field = next(fields[name] for fields in fields_by_base if name in fields)
+    if member is inherited_field:
+        return
+    is_setting = isinstance(member, Field) and bool(member.metadata)
+    if is_setting:
+        cls.__annotations__[name] = get_type_hints(mixin)[name]
+        setattr(cls, name, copy.copy(member))
+    else:  # a constant or a method, which must not become a field
+        cls.__annotations__[name] = ClassVar[Any]
+        setattr(cls, name, vars(mixin)[name])
 
 
 def is_shadowed(settings: Any, name: str) -> bool:

@@ -202,10 +202,24 @@ def unknown_name_message(kind: str | Setting, given: object, known: Iterable[str
     return to_message(message, hints=[f"see `{see}`"]) if see else message
 
 
+def _match_word(word: str, names: list[str]) -> list[str]:
+    """Return the names that contain the word; else the names that start with it; else the most similar names."""
+    containing = [name for name in names if word in re.split(r"[-_./]", name)]  # --batch-size for --batch
+    if word and containing:
+        return containing
+    completions = [name for name in names if name.startswith(word)]
+    if len(word) >= 3 and completions:
+        return completions
+    cutoff = MIN_SIMILARITY if len(word) > 3 else MIN_SHORT_SIMILARITY
+    similar = difflib.get_close_matches(word, names, cutoff=cutoff)
+    scores = {name: difflib.SequenceMatcher(None, name, word).ratio() for name in similar}
+    return [name for name in similar if scores[name] > scores[similar[0]] - SIMILARITY_MARGIN]
+
+
 def find_close_names(given: str, names: Sequence[str]) -> list[str]:
     """Return up to three names that contain `given` as a word, start with it, or differ from it by a typo."""
     by_spelling = {name.casefold().lstrip("-"): name for name in names}
-    for setting, alias in ALIASES.items():  # either spelling leads to the one that is preferred in this context
+    for setting, alias in ALIASES.items():  # either spelling leads to the name that is preferred in this context
         if to_option(alias) in names:
             by_spelling[to_option(setting).lstrip("-")] = to_option(alias)
         elif setting in names:
@@ -215,11 +229,5 @@ def find_close_names(given: str, names: Sequence[str]) -> list[str]:
         return [by_spelling[word]]
     if f"{word}s" in by_spelling:  # streams for stream, rather than video_stream
         return [by_spelling[f"{word}s"]]
-    close = [name for name in by_spelling if word and word in re.split(r"[-_./]", name)]  # --batch-size for --batch
-    close = close or [name for name in by_spelling if len(word) >= 3 and name.startswith(word)]
-    if not close:
-        cutoff = MIN_SIMILARITY if len(word) > 3 else MIN_SHORT_SIMILARITY
-        similar = difflib.get_close_matches(word, by_spelling, cutoff=cutoff)
-        scores = {name: difflib.SequenceMatcher(None, name, word).ratio() for name in similar}
-        close = [name for name in similar if scores[name] > scores[similar[0]] - SIMILARITY_MARGIN]
+    close = _match_word(word, list(by_spelling))
     return list(dict.fromkeys(by_spelling[name] for name in close))[:3]

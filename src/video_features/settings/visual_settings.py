@@ -352,8 +352,8 @@ class FrameSettings(VisualSettings, OutputSettings):
     min_gap_seconds: float | None = processing_setting(
         None,
         Message(
-            "With {keyframes}: skip those that follow the last selected frame sooner than this.  [default: 1, or as "
-            "{extraction_fps} implies; at most half of {max_gap_seconds}]"
+            "With {keyframes}: skip a keyframe that is closer than this to the last selected frame.  [default: 1, or "
+            "as {extraction_fps} implies; at most half of {max_gap_seconds}]"
         ),
         group=Group.SKIPPING,
         metavar="SECONDS",
