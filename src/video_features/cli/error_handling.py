@@ -42,7 +42,7 @@ VERBOSE_FLAGS = ("-v", "--verbose")
 TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
-# In addition to `USUAL_NAMES`, which hold for Python too.
+# Advice for unknown options on the command line. `USUAL_NAMES` has the advice that also applies to Python.
 COMMAND_ADVICE: Advice = {
     "i input video videos video_paths": either("write the paths after the feature, without an option"),
     f"{TIME_RANGE_NAMES} t to": either(
@@ -86,7 +86,7 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
 
 
 def _choose_exit_status(error: Exception) -> int:
-    """A missing input is no usage error, also after a caller has added its own context to the message."""
+    """Invalid settings are usage errors. A missing input is a failure, even if a SettingsError wraps it."""
     is_missing = any(isinstance(cause, MissingInputError) for cause in iter_causes(error))
     return EXIT_USAGE if isinstance(error, SettingsError) and not is_missing else EXIT_FAILED
 
@@ -163,7 +163,7 @@ class RootGroup(click.Group):
 
 
 def get_command_options(command: click.Command, args: Sequence[str] = ()) -> CommandOptions:
-    """Return what a command's messages may name, and how its arguments spell that."""
+    """Return the options that a command's messages may mention, and how the user spelled them in `args`."""
     written = [word.partition("=")[0] for word in args if word.startswith("--")]
     if command.name == "extract":  # its options are generated from the settings
         return CommandOptions(None, find_spellings(written))
@@ -198,7 +198,7 @@ class _TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         prefix = "" if record.levelno == logging.INFO else f"{record.levelname.capitalize()}: "
-        text = prefix + super().format(record).removeprefix(prefix)  # the Hub's warnings have it already
+        text = prefix + super().format(record).removeprefix(prefix)  # the Hub's warnings already have the prefix
         return sanitize_message(text)
 
 
@@ -226,7 +226,7 @@ def _to_settings_error(error: click.UsageError) -> SettingsError:
         click.echo(message, err=True)
         sys.exit(error.exit_code)
     if context is not None and isinstance(error, click.NoSuchOption):
-        # The command's context has closed, so its options are no longer the default spelling.
+        # The command's context has closed, so `render` must be told to spell settings as options.
         return SettingsError(render(_explain_unknown_option(error.option_name, context), EXTRACT))
     message = " ".join(message.split()).replace(". Choose from:", ": choose from")
     message = f"{message[:1].lower()}{message[1:].rstrip('.')}"
@@ -235,40 +235,57 @@ def _to_settings_error(error: click.UsageError) -> SettingsError:
 
 def _explain_unknown_option(option: str, context: click.Context) -> str:
     """Return the message for an unknown option: what to use instead, which features have it, or similar options."""
-    feature = context.command.name  # a subcommand of `extract` is named after its features
-    see = _format_help_command(context)
-    word = _to_name(option)
-    setting = next((name for name, alias in ALIASES.items() if alias == word), word)
-    is_extract = context.parent is not None and context.parent.command.name == "extract"
-    if is_extract:
-        advice = find_advice(word, [str(param.name) for param in context.command.params], COMMAND_ADVICE)
-        if advice is not None:
-            return Message("unknown option {!r}: {}", option, advice)
-    if is_extract and feature in registry.names():
-        if setting == "model_name":
-            return (
-                f"{feature} has no choice of models: remove {option}, or put the model in place of {feature}, as in "
-                "`video-features extract MODEL PATH…`"
-            )
-        explanation = explain_missing_setting(setting, feature, option)
-        if explanation is not None and get_group(setting) in SAMPLING_GROUPS:
+    if context.parent is not None and context.parent.command.name == "extract":
+        explanation = _explain_unknown_extract_option(option, context)
+        if explanation is not None:
             return explanation
-        owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
-        if owners:
-            others = ", ".join(owners[:MAX_NAMED_FEATURES])
-            if len(owners) > MAX_NAMED_FEATURES:
-                others += " and others"
-            return f"{option} is a setting of {others}, but not of {feature}; see `{see}`"
-    is_sampling_option = get_group(setting) in (Group.RATE, Group.SEGMENTS, *SAMPLING_GROUPS)
-    if is_extract and is_sampling_option and all(param.name != setting for param in context.command.params):
-        return f"{option} does not apply to {feature}; see `{see}`"
     visible = [param for param in context.command.params if not getattr(param, "hidden", True)]
     names = (name for param in visible for name in param.opts if name.startswith("--"))
-    return unknown_name_message("option", option, [*names, "--help"], see=see)
+    return unknown_name_message("option", option, [*names, "--help"], see=_format_help_command(context))
+
+
+def _explain_unknown_extract_option(option: str, context: click.Context) -> str | None:
+    """Explain an option that belongs to another tool or another feature. Returns None for any other option."""
+    feature = str(context.command.name)  # a subcommand of `extract` is named after its features
+    param_names = [str(param.name) for param in context.command.params]
+    word = _to_name(option)
+    advice = find_advice(word, param_names, COMMAND_ADVICE)
+    if advice is not None:
+        return Message("unknown option {!r}: {}", option, advice)
+
+    see = _format_help_command(context)
+    setting = next((name for name, alias in ALIASES.items() if alias == word), word)
+    if feature in registry.names():
+        explanation = _explain_setting_of_other_features(setting, option, feature, see=see)
+        if explanation is not None:
+            return explanation
+    is_sampling_option = get_group(setting) in (Group.RATE, Group.SEGMENTS, *SAMPLING_GROUPS)
+    if is_sampling_option and setting not in param_names:
+        return f"{option} does not apply to {feature}; see `{see}`"
+    return None
+
+
+def _explain_setting_of_other_features(setting: str, option: str, feature: str, *, see: str) -> str | None:
+    """Explain why `feature` lacks a setting, or name the features that have it. Returns None if no feature has it."""
+    if setting == "model_name":
+        return (
+            f"{feature} has no choice of models: remove {option}, or put the model in place of {feature}, as in "
+            "`video-features extract MODEL PATH…`"
+        )
+    explanation = explain_missing_setting(setting, feature, option)
+    if explanation is not None and get_group(setting) in SAMPLING_GROUPS:
+        return explanation
+    owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
+    if not owners:
+        return None
+    others = ", ".join(owners[:MAX_NAMED_FEATURES])
+    if len(owners) > MAX_NAMED_FEATURES:
+        others += " and others"
+    return f"{option} is a setting of {others}, but not of {feature}; see `{see}`"
 
 
 def _format_help_command(context: click.Context) -> str:
-    """The last word may be a model file, and so needs quoting."""
+    """Return the command line that prints the help. The subcommand is quoted, since it may be a model file's path."""
     if context.parent is None:
         return f"{context.command_path} --help"
     return f"{context.parent.command_path} {shell_quote(str(context.info_name))} --help"

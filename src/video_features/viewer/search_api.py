@@ -75,28 +75,14 @@ class SearchApi:
         entries = index.entries()
         state: JsonObject = {"indexed": progress, "is_final": contents.is_complete and progress == 1}
         if query is None:
-            hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
-            has_classes = any(entry.labels for entry in entries)
-            if state["is_final"] and not has_classes:
-                state["has_classifier"] = queries.has_classifier(item)
-            return {**state, "spans": list(map(hit_payload, hits)), "has_classes": has_classes}
+            return state | _class_results_payload(item, entries, params, is_final=state["is_final"])
         queries.check_query_vector(item, query)
         state["warnings"] = warnings
         if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
             entries = index.snapshot.shortlist(query, SHORTLIST_ROWS)
             state["is_final"] = False
-        ranked = rank_hits(entries, query[None])[0]
-        groups = _group_near_duplicates(islice(ranked, MAX_HITS))
-        spans = [hit_payload(best, alike) for best, *alike in groups]
         is_by_text = "text" in params and not image
-        to_probability = queries.load_probability_function(item) if is_by_text else None
-        if to_probability:
-            for span, (best, *_) in zip(spans, groups, strict=True):
-                span["probability"] = to_probability(best.score)
-            state["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
-        ids = list(dict.fromkeys(span["video"] for span in spans))
-        curves = [_curve_payload(entry, query, CURVE_POINTS) for entry in entries if entry.video.id in ids]
-        return {**state, "spans": spans, "curves": sorted(curves, key=lambda curve: ids.index(curve["video"]))}
+        return state | _similarity_results_payload(item, entries, query, is_by_text=is_by_text)
 
     def score_video(
         self, feature_id: int, video_id: int, params: Mapping[str, str], image: bytes = b""
@@ -110,7 +96,7 @@ class SearchApi:
         return [_curve_payload(entry, query, DETAILED_CURVE_POINTS) for entry in entries if entry.video.id == video.id]
 
     def find_spoken(self, text: str) -> JsonObject:
-        """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
+        """Find a phrase in the transcripts. `problems` lists the transcripts that cannot be read."""
         contents = self._watcher.contents
         pattern = compile_phrase(text)
         errors: list[OutputError] = []
@@ -144,6 +130,37 @@ class SearchApi:
         if start == end:
             return _embed_frame_query(item.features, start)
         return queries.embed_span_query([item.features], start, end), []
+
+
+def _class_results_payload(
+    item: FeatureItem, entries: Sequence[IndexEntry], params: Mapping[str, str], *, is_final: bool
+) -> JsonObject:
+    """Return the hits for a class name. If no predictions were saved, report whether the model has a classifier."""
+    hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
+    has_classes = any(entry.labels for entry in entries)
+    payload: JsonObject = {"spans": list(map(hit_payload, hits)), "has_classes": has_classes}
+    if is_final and not has_classes:
+        payload["has_classifier"] = queries.has_classifier(item)
+    return payload
+
+
+def _similarity_results_payload(
+    item: FeatureItem, entries: Sequence[IndexEntry], query: Vectors, *, is_by_text: bool
+) -> JsonObject:
+    """Return the hits that are most similar to a query embedding, and a similarity curve for each of their videos."""
+    ranked = rank_hits(entries, query[None])[0]
+    groups = _group_near_duplicates(islice(ranked, MAX_HITS))
+    spans = [hit_payload(best, alike) for best, *alike in groups]
+    payload: JsonObject = {"spans": spans}
+    to_probability = queries.load_probability_function(item) if is_by_text else None
+    if to_probability:
+        for span, (best, *_) in zip(spans, groups, strict=True):
+            span["probability"] = to_probability(best.score)
+        payload["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
+    video_ids = list(dict.fromkeys(span["video"] for span in spans))
+    curves = [_curve_payload(entry, query, CURVE_POINTS) for entry in entries if entry.video.id in video_ids]
+    payload["curves"] = sorted(curves, key=lambda curve: video_ids.index(curve["video"]))
+    return payload
 
 
 def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
@@ -205,18 +222,23 @@ def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObje
     }
 
 
+def _match_labels(labels: set[str], text: str) -> set[str]:
+    """Return the labels that match a text exactly, or else as whole words, or else as a substring."""
+    substring = re.escape(text.strip())
+    whole_words = rf"(?<![^\W_]){substring}s?(?![^\W_])"  # allows a plural; underscores also separate words
+    for pattern in (f"^{substring}$", whole_words, substring):
+        matching = {label for label in labels if re.search(pattern, label, re.IGNORECASE)}
+        if matching:
+            return matching
+    return set()
+
+
 def _search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: bool) -> list[SearchHit]:
     """Return the best time step of each video for the matching classes, most probable first.
 
-    `text` is matched against the labels exactly, or else as whole words, or else as a substring. `top1_only` keeps
-    only videos in which the class is the top prediction somewhere, which is how the overview counts them.
+    `top1_only` keeps only videos in which the class is the top prediction somewhere, as in the overview's counts.
     """
-    labels = {label for entry in entries for label in entry.labels}
-    words = re.escape(text.strip())
-    for pattern in (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words):
-        matching = {label for label in labels if re.search(pattern, label, re.IGNORECASE)}
-        if matching:
-            break
+    matching = _match_labels({label for entry in entries for label in entry.labels}, text)
     hits = []
     for entry in entries:
         candidates = [

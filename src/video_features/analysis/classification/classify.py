@@ -15,6 +15,7 @@ import numpy as np
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, either, to_message
+from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
@@ -48,7 +49,7 @@ MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
 @dataclass
 class _EvaluatedClassifier:
-    """A classifier with what is known about its quality. `feature_set` has the outputs that it applies to."""
+    """A classifier with its evaluation results. `feature_set` holds the outputs that the classifier can be applied to."""
 
     feature: str
     feature_set: FeatureSet
@@ -90,7 +91,7 @@ def classify(
 
     All features in the folder are evaluated on the same folds. The one with the best balanced accuracy is then trained
     on all labels. If `labels` is a folder with `train/CLASS/` and `test/CLASS/` (or `val`, `validation`), the features
-    are instead trained on the first and evaluated on the second.
+    are instead trained on `train/` and evaluated on `test/`.
 
     Args:
         folder: The output folder or URL of `extract`.
@@ -125,19 +126,10 @@ def classify(
 
     Raises:
         SettingsError: An argument or the labels are invalid, or scikit-learn is missing.
-        OutputError: The features cannot be read, or are not those that `classifier` was trained on.
+        OutputError: The features cannot be read, or differ from the features that `classifier` was trained on.
     """
     guard = _guard_files(folder, labels, classifier, output, figure, save_classifier)
-    if labels is None and classifier is None:
-        raise SettingsError(
-            Message("give either {labels}, to train a classifier, or {classifier}, to apply a saved one")
-        )
-    if labels is None and figure is not None:
-        raise SettingsError(Message("{figure} shows an evaluation, which needs {labels}"))
-    if classifier is not None and (background is not None or group is not None):
-        raise SettingsError(
-            Message("{background} and {group} are for training"), hints=["a saved classifier keeps its own classes"]
-        )
+    _check_mode(labels=labels, classifier=classifier, figure=figure, background=background, group=group)
     _check_choice("method", method, list(METHODS))
     _check_choice("overlap", overlap, get_args(Overlap))
     _check_choice("per", per or "step", get_args(Per))
@@ -180,41 +172,66 @@ def classify(
     else:
         chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known, overlap, progress)
 
-    videos = chosen.feature_set.videos
-    if predict == "unlabeled":
-        videos = [video for video in videos if not known.get_ranges(video)]
+    videos = _select_videos_to_predict(chosen.feature_set, known, predict)
     if smooth_seconds is None:
         smooth_seconds = chosen.classifier.smooth_seconds
     predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
-    warnings = [*known.warnings, *chosen.warnings]
-    for warning in warnings:
-        log.warning(to_message(warning).map_text(escape_unprintable))
-    if output is not None and not videos:
-        log.warning(
-            Message(
-                "every video has labels, so there are no predictions",
-                hints=[Hint("{predict} predicts these videos too", predict="all")],
-            )
-        )
     result = Classification(
         feature=chosen.feature,
         evaluations=tuple(chosen.evaluations),
         folds=chosen.folds,
         predictions=predictions,
         num_predicted=len({video.source for video in videos}),
-        warnings=tuple(warnings),
+        warnings=(*known.warnings, *chosen.warnings),
         classifier=chosen.classifier,
         _guard=guard,
         num_held_out=chosen.num_held_out,
         group=group,
     )
+    for warning in [*known.warnings, *chosen.warnings]:
+        log.warning(to_message(warning).map_text(escape_unprintable))
+    _save_files(result, output, figure, save_classifier)
+    return result
+
+
+def _check_mode(*, labels: object, classifier: object, figure: object, background: object, group: object) -> None:
+    """Raise SettingsError unless the arguments fit either training a classifier or applying a saved classifier."""
+    if labels is None and classifier is None:
+        raise SettingsError(
+            Message("give either {labels}, to train a classifier, or {classifier}, to apply a saved one")
+        )
+    if labels is None and figure is not None:
+        raise SettingsError(Message("{figure} shows an evaluation, which needs {labels}"))
+    if classifier is not None and (background is not None or group is not None):
+        raise SettingsError(
+            Message("{background} and {group} are for training"), hints=["a saved classifier keeps its own classes"]
+        )
+
+
+def _select_videos_to_predict(
+    feature_set: FeatureSet, labels: Labels, predict: Literal["unlabeled", "all"]
+) -> Sequence[SavedOutput]:
+    if predict == "all":
+        return feature_set.videos
+    return [video for video in feature_set.videos if not labels.get_ranges(video)]
+
+
+def _save_files(
+    result: Classification,
+    output: str | os.PathLike[str] | None,
+    figure: str | os.PathLike[str] | None,
+    save_classifier: str | os.PathLike[str] | None,
+) -> None:
+    """Write the files that the caller asked for. Warns if there are no predictions to write."""
+    if output is not None and result.num_predicted == 0:
+        hint = Hint("{predict} predicts these videos too", predict="all")
+        log.warning(Message("every video has labels, so there are no predictions", hints=[hint]))
     if save_classifier is not None:
         result.save_classifier(save_classifier)
     if output is not None:
         result.predictions.save(output)
     if figure is not None:
         result.save_figure(figure)
-    return result
 
 
 def _guard_files(
@@ -225,7 +242,7 @@ def _guard_files(
     figure: str | os.PathLike[str] | None,
     save_classifier: str | os.PathLike[str] | None,
 ) -> WriteGuard:
-    """Check the three destinations before the work starts, and return the guard of the inputs."""
+    """Check the three destinations before the work starts, and return a guard against overwriting the inputs."""
     label_sources = labels if isinstance(labels, list | tuple) else [labels]
     guard = WriteGuard(folder_inputs(folder), *label_sources, classifier)
     guard.check(output, figure, save_classifier)
@@ -267,14 +284,7 @@ def _train(
         )
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
-    warnings = [text for samples in all_samples for text in samples.warnings]
-    for samples in all_samples:
-        layers = list(list_layers(samples.feature_set.videos[0]))
-        if len(layers) > 1 and samples.key not in layers:
-            hint = Hint("choose one, such as {key}", key=layers[-1])
-            warnings.append(to_message(f"{samples.name}: its layers are averaged", hints=[hint]))
-        if samples.name not in usable:
-            warnings.append(f"{samples.name} is not ranked: it has samples of fewer than two classes")
+    warnings = list(_iter_sample_caveats(all_samples, usable))
 
     tests: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}
@@ -320,7 +330,7 @@ def _train(
 def _test_features(
     training: Mapping[str, Samples], tests: Mapping[str, Samples], method: Method, warnings: list[str]
 ) -> list[Evaluation]:
-    """Train on each feature and evaluate it on its test samples. Adds a warning for those that have none."""
+    """Train on each feature and evaluate it on its test samples. A feature without test samples adds a warning."""
     evaluations = []
     for name, samples in training.items():
         if len(tests[name].labels) == 0:
@@ -375,7 +385,7 @@ def _evaluate_saved(
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:
-    """Yield the name, the outputs and the key of each array that competes."""
+    """Yield the name, the outputs and the key of each saved array or layer that takes part in the ranking."""
     keys = {name: list(feature_set.videos[0].metadata.shapes) for name, feature_set in feature_sets.items()}
     layers = {name: list(list_layers(feature_set.videos[0])) for name, feature_set in feature_sets.items()}
     if key is not None:
@@ -387,7 +397,7 @@ def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Ite
         for array_key in keys[name]:
             if key is None or key == array_key:
                 title = f"{name} {array_key}" if len(keys[name]) > 1 else name
-                if not layers[name]:  # `_train` reports their mean, with a hint of its own
+                if not layers[name]:  # `_iter_sample_caveats` already warns about averaged layers
                     array_key = feature_set.resolve_key(array_key)
                 yield title, feature_set, array_key
 
@@ -398,7 +408,9 @@ def _resolve_per(per: Per | None, labels: Labels) -> Per:
         raise SettingsError(
             Message("{per} needs labels without times", per="video"), hints=["omit it to classify each time step"]
         )
-    return per or ("step" if has_times else "video")
+    if per:
+        return per
+    return "step" if has_times else "video"
 
 
 def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]) -> dict[str, Samples]:
@@ -416,7 +428,7 @@ def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]
 
 
 def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
-    """Without an evaluation, nothing can choose among several features: raises SettingsError for them."""
+    """Return the only candidate. Several candidates raise SettingsError: ranking them needs an evaluation."""
     if len(candidates) > 1:
         label = candidates[0].feature_set.provenance.model_label
         key = Message(" with {key}", key=candidates[0].key) if label != candidates[0].name else ""
@@ -425,6 +437,18 @@ def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
             hints=[Hint("choose one, such as {feature}{}", key, feature=label)],
         )
     return candidates[0]
+
+
+def _iter_sample_caveats(all_samples: Sequence[Samples], usable_names: Collection[str]) -> Iterator[str]:
+    for samples in all_samples:
+        yield from samples.warnings
+    for samples in all_samples:
+        layers = list(list_layers(samples.feature_set.videos[0]))
+        if len(layers) > 1 and samples.key not in layers:
+            hint = Hint("choose one, such as {key}", key=layers[-1])
+            yield to_message(f"{samples.name}: its layers are averaged", hints=[hint])
+        if samples.name not in usable_names:
+            yield f"{samples.name} is not ranked: it has samples of fewer than two classes"
 
 
 def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> Iterator[str]:
@@ -468,9 +492,14 @@ def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterat
 
 
 def _choose_smoothing(labels: Labels) -> float:
-    """Return a window as short as the short labels. A moving average erases events of less than half its width."""
+    """Return the default smoothing window in seconds: the 10th percentile of the labeled durations, up to a limit.
+
+    The window follows the short labels, because a moving average erases events of less than half its width.
+    """
     durations = [labeled.seconds for labeled in labels if math.isfinite(labeled.seconds)]
-    return min(MAX_DEFAULT_SMOOTHING, float(np.percentile(durations or [MAX_DEFAULT_SMOOTHING], 10)))
+    if not durations:
+        return MAX_DEFAULT_SMOOTHING
+    return min(MAX_DEFAULT_SMOOTHING, float(np.percentile(durations, 10)))
 
 
 def _check_choice(name: str, value: object, choices: Sequence[str]) -> None:

@@ -55,13 +55,14 @@ class Metric:
     """A function of two sets of video groups. The constructor raises SettingsError if it does not apply."""
 
     name: ClassVar[str]  # as in `--metrics`
-    formula: str  # for the methods sentence
+    formula: str  # describes the computation in `Score.sentence`
     is_distance = True  # False if it needs no reference
     higher_is_better = False
     is_unbiased = False  # its expected value is 0 for independent samples of one distribution
-    size_sensitivity: float | None = None  # of real-vs-real values: 1 if ∝ 1/n, 0 if constant, None if it varies
-    sampled_sets: tuple[str, ...] = ()  # the sets whose embeddings it needs, not only their moments
-    bootstrap_groups = NUM_GROUPS  # the confidence interval takes twice as many evaluations
+    # How the real-vs-real value depends on the set size n: 1 means ∝ 1/n, 0 means constant, None means it is fitted.
+    size_sensitivity: float | None = None
+    sampled_sets: tuple[str, ...] = ()  # the sets of which the metric needs embeddings, and not only moments
+    bootstrap_groups = NUM_GROUPS  # the confidence interval evaluates the metric about twice per group
     bounds = (0.0, np.inf)
 
     def __init__(self, context: MetricContext) -> None:
@@ -72,7 +73,7 @@ class Metric:
         raise NotImplementedError
 
     def score_reference(self) -> MetricValues:
-        """Return the value between the halves of the reference or, for a single-set metric, of the reference."""
+        """Compute a distance between the two halves of the reference, or a single-set metric on the whole reference."""
         reference = self.context.reference
         if self.is_distance:
             require_samples(2, len(reference))

@@ -11,7 +11,7 @@ reference at a smaller scale, and extrapolated:
 Between samples of one distribution, 1 / distance is close to linear in that size. For kernel distances, the line goes
 through the origin. The Fréchet distance saturates with few samples per dimension, so its line is fitted to the replica
 and its halves. A replica has the comparison's ratio of sizes, but a generated set that is larger than the reference
-counts as equal: that extrapolates better. Only metrics that depend on the ratio itself always keep it.
+is treated as equally large, which extrapolates better. Metrics that depend on the ratio itself keep the true ratio.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from .video_groups import NUM_GROUPS, VideoGroups, read_groups
 
 MAX_SIZE_RATIO = 4  # of generated to reference videos in a replica
 MAX_REPLICAS = 8
-# More than one replica is averaged only within these budgets.
+# Each replica reads some videos again. Further replicas are drawn only while the total stays within these limits.
 REREAD_VIDEOS = 2048
 REREAD_EMBEDDINGS = 20_000
-NEGLIGIBLE_GROWTH = 1.1  # this close to the replica, the slope of the line hardly matters
+NEGLIGIBLE_GROWTH = 1.1  # if the comparison is at most this many times the replica's size, no slope is fitted
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class BaselineEstimator:
         """Scale the replicas' values to the size of the comparison, along a line of 1 / distance against size."""
         values, size = _evaluate(metric, replicas)
         growth = self._size / size
-        sensitivity = metric.size_sensitivity  # the slope of the line, relative to one through the origin
+        sensitivity = metric.size_sensitivity  # the slope of the line, relative to a line through the origin
         if sensitivity is None and growth > NEGLIGIBLE_GROWTH:
             halves, half_size = _evaluate(metric, [half for replica in replicas for half in replica.halves()])
             if 0 < values[metric.name] < halves[metric.name]:
@@ -96,7 +96,10 @@ class BaselineEstimator:
         return {name: value / divisor for name, value in values.items()}
 
     def _scale_summary(self, metric: Metric) -> MetricValues:
-        """A summary has only two halves, so no line can be fitted. With enough samples, it goes through the origin."""
+        """Estimate the baseline from a summary file, by scaling the distance between its two halves.
+
+        One distance is too few to fit a line. The line is assumed to go through the origin, which needs enough samples.
+        """
         fewest = min(self._real.count_samples() // 2, self._fake.count_samples())
         dim = self._real.metadata.width
         if metric.sampled_sets or (metric.size_sensitivity is None and fewest < 2 * dim):
@@ -131,7 +134,7 @@ class BaselineEstimator:
 
 
 def _evaluate(metric: Metric, replicas: Sequence[Replica]) -> tuple[MetricValues, float]:
-    """Return the mean values of a metric, and the mean size."""
+    """Return the values of a metric and the replica size, both averaged over the replicas."""
     results = [metric(replica.reference, replica.generated) for replica in replicas]
     means = {name: fmean(values[name] for values in results) for name in results[0]}
     return means, fmean(replica.size for replica in replicas)

@@ -68,7 +68,8 @@ def compare(
 
     Args:
         reference: Path or URL of an output folder in any format, or of a summary file.
-        generated: The same for the videos to evaluate. Omit it to evaluate `reference` alone, or to save its summary.
+        generated: The output folder or summary file of the videos to evaluate. Omit it to evaluate `reference` alone,
+            or to save a summary of `reference`.
         metrics: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
             `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. The default suits the feature.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folders share several.
@@ -85,12 +86,7 @@ def compare(
         OutputError: The features cannot be read.
     """
     classes = _parse_metrics(metrics or ())
-    if ddof not in (None, 0, 1):
-        raise SettingsError(Message("{ddof} must be 0 or 1, got {}", ddof))
-    if sample_rows != math.inf:  # all embeddings
-        check_number("sample_rows", sample_rows, minimum=2)
-    if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
-        raise SettingsError(Message("{output} must end with {}, got {!r}", SUMMARY_SUFFIX, fspath(output)))
+    _check_arguments(ddof, sample_rows, output)
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
     guard.check(output)
 
@@ -100,9 +96,7 @@ def compare(
     metadata = [side.metadata for side in sets]
     provenance = fake.metadata.made_by[0]
     forced = check_comparable(metadata, force)
-    if not classes:
-        defaults = _default_metrics(is_audio=fake.metadata.is_audio, has_texts=texts is not None)
-        classes = [cls for cls in defaults if not _describe_missing_input(cls, real, fake)]
+    classes = _select_metrics(classes, real, fake, has_texts=texts is not None)
     if not classes and output is None:
         raise SettingsError(
             Message(
@@ -110,9 +104,6 @@ def compare(
                 metrics="consistency",
             )
         )
-    for cls in classes:
-        if missing := _describe_missing_input(cls, real, fake):
-            raise SettingsError(f"{cls.name} needs {missing}")
 
     standard = match_common_standard(metadata, forced)
     video_texts = {} if texts is None else _load_video_texts(texts, sets)
@@ -127,17 +118,55 @@ def compare(
         guard.write_bytes(output, sets[0].render_summary())
 
     results = {metric: dict(_evaluate(metric, real, fake, forced, progress)) for metric in scorers}
-    baseline_caveats = _add_baselines(results, BaselineEstimator(real, fake)) if real else []
-    confounders = tuple(find_confounders(*metadata)) if real else ()
-    with_baseline = [metric for metric in scorers if _has_baseline(results[metric])]
-    caveats = (*_iter_caveats(sets, scorers, sample_size, with_baseline), *baseline_caveats)
+    return _build_comparison(results, real, fake, forced, sample_size)
+
+
+def _check_arguments(ddof: int | None, sample_rows: int, output: str | PathLike[str] | None) -> None:
+    if ddof not in (None, 0, 1):
+        raise SettingsError(Message("{ddof} must be 0 or 1, got {}", ddof))
+    if sample_rows != math.inf:  # infinity selects all embeddings
+        check_number("sample_rows", sample_rows, minimum=2)
+    if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
+        raise SettingsError(Message("{output} must end with {}, got {!r}", SUMMARY_SUFFIX, fspath(output)))
+
+
+def _select_metrics(
+    requested: list[type[Metric]], real: ComparedSet | None, fake: ComparedSet, *, has_texts: bool
+) -> list[type[Metric]]:
+    """Check that the requested metrics apply to the sets. If none is requested, return the defaults that apply."""
+    if not requested:
+        defaults = _default_metrics(is_audio=fake.metadata.is_audio, has_texts=has_texts)
+        return [metric for metric in defaults if not _describe_missing_input(metric, real, fake)]
+    for metric in requested:
+        if missing := _describe_missing_input(metric, real, fake):
+            raise SettingsError(f"{metric.name} needs {missing}")
+    return requested
+
+
+def _build_comparison(
+    results: dict[Metric, dict[str, Score]],
+    real: ComparedSet | None,
+    fake: ComparedSet,
+    forced: tuple[str, ...],
+    sample_size: int,
+) -> Comparison:
+    """Add baselines, caveats and the protocol to the computed scores. The caveats are also logged as warnings."""
+    sets = [fake]
+    baseline_caveats: list[str] = []
+    confounders: tuple[str, ...] = ()
+    if real is not None:
+        sets = [real, fake]
+        baseline_caveats = _add_baselines(results, BaselineEstimator(real, fake))
+        confounders = tuple(find_confounders(real.metadata, fake.metadata))
+    with_baseline = [metric for metric in results if _has_baseline(results[metric])]
+    caveats = (*_iter_caveats(sets, list(results), sample_size, with_baseline), *baseline_caveats)
     for difference in confounders:
         log.warning("the sets differ in their %s", difference)
     for caveat in caveats:
         log.warning(caveat)
     by_name = {name: score for scores in results.values() for name, score in scores.items()}
     protocol = describe_protocol(results, real, fake, forced) if results else ""
-    return Comparison(by_name, forced, confounders, caveats, provenance.as_json(), protocol)
+    return Comparison(by_name, forced, confounders, caveats, fake.metadata.made_by[0].as_json(), protocol)
 
 
 def _has_baseline(scores: Mapping[str, Score]) -> bool:
@@ -145,11 +174,11 @@ def _has_baseline(scores: Mapping[str, Score]) -> bool:
 
 
 def _add_baselines(results: dict[Metric, dict[str, Score]], estimator: BaselineEstimator) -> list[str]:
-    """Fill in the baselines, and return warnings about those that cannot be estimated."""
+    """Fill in the baselines, and return warnings about the baselines that cannot be estimated."""
     missing: dict[str, list[str]] = {}
     for metric, scores in results.items():
         baselines = {name: score.floor for name, score in scores.items()}
-        if metric.is_distance and not isinstance(metric, PerVideoMetric):  # others do not depend on the set sizes
+        if metric.is_distance and not isinstance(metric, PerVideoMetric):  # its baseline depends on the set sizes
             try:
                 baselines = dict(estimator.estimate(metric))
             except TooFewSamplesError as error:
@@ -173,7 +202,7 @@ def _describe_missing_input(metric: type[Metric], real: ComparedSet | None, fake
 def _load_video_texts(
     source: str | PathLike[str] | Mapping[str, str], sets: Sequence[ComparedSet]
 ) -> dict[SavedOutput, str]:
-    """Return the text of each video. Every generated video must have one; reference videos may."""
+    """Return the text of each video. Every generated video needs a text; for reference videos it is optional."""
     texts = source if isinstance(source, Mapping) else read_texts(fspath(source))
     matched: dict[SavedOutput, str] = {}
     for side in sets:
@@ -208,7 +237,8 @@ def _evaluate(
     standard = context.standard
     standard_name = metric.standard_name(standard) if standard and not standard.deviations else None
     num_real = real.count_samples(sampled="reference" in metric.sampled_sets) if real else 0
-    highest_first = sorted(video_scores.items(), key=lambda item: -item[1][0])
+    video_values = {video: value for video, (value, _weight) in video_scores.items()}
+    highest_first = sorted(video_values.items(), key=lambda item: -item[1])
     for name, value in values.items():
         margin = margins.get(name, 0)
         low, high = np.clip([value - margin, value + margin], *metric.get_bounds(name)).tolist()
@@ -220,7 +250,7 @@ def _evaluate(
             rows=(num_real, fake.count_samples(sampled=bool(metric.sampled_sets))),
             videos=(real.metadata.videos if real else 0, len(video_scores) or fake.metadata.videos),
             deviations=metric.deviations(),
-            per_video={video: video_score for video, (video_score, _) in highest_first},
+            per_video=dict(highest_first),
             sentence="",
             higher_is_better=metric.higher_is_better,
         )
@@ -228,7 +258,7 @@ def _evaluate(
 
 
 def _parse_metrics(metrics: str | Sequence[str]) -> list[type[Metric]]:
-    """Resolve names that are listed or separated by commas. Raises SettingsError for an unknown one."""
+    """Resolve names that are listed or separated by commas. Raises SettingsError for an unknown name."""
     text = metrics if isinstance(metrics, str) else ",".join(metrics)
     words = text.lower().replace("-", "_").replace(",", " ").split()
     names = dict.fromkeys(METRIC_ALIASES.get(word, word) for word in words)
@@ -239,29 +269,22 @@ def _parse_metrics(metrics: str | Sequence[str]) -> list[type[Metric]]:
 
 
 def _default_metrics(*, is_audio: bool, has_texts: bool) -> list[type[Metric]]:
-    """Return the distance that papers report, one without sample-size bias and, given texts, a text alignment score."""
-    unbiased, alignment = (KernelAudioDistance, ClapScore) if is_audio else (CubicKernelDistance, ClipScore)
-    return [FrechetDistance, unbiased, alignment] if has_texts else [FrechetDistance, unbiased]
+    """Return the Fréchet distance, an unbiased kernel distance and, if there are texts, a text alignment score."""
+    metrics: list[type[Metric]] = [FrechetDistance, KernelAudioDistance if is_audio else CubicKernelDistance]
+    if has_texts:
+        metrics.append(ClapScore if is_audio else ClipScore)
+    return metrics
 
 
 def _iter_caveats(
     sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
     """Yield warnings about results that are less reliable than they look."""
-    yield from (Message("{}: {}", side.metadata.location, remark) for side in sets for remark in side.metadata.remarks)
     for side in sets:
-        legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
-        if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
-            yield (
-                f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
-                "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
-            )
-        legacy = (provenance for provenance in side.metadata.made_by if provenance.revision < PWC_WARP_REVISION)
-        if any(has_legacy_pwc_warp(provenance.weights, provenance.settings) for provenance in legacy):
-            yield (
-                f"{side.metadata.location}: outdated flow features: in an older release, PWC-Net warped without "
-                "align_corners. Recompute them with `video-features extract --overwrite`"
-            )
+        for remark in side.metadata.remarks:
+            yield Message("{}: {}", side.metadata.location, remark)
+    for side in sets:
+        yield from _iter_outdated_caveats(side)
     if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
         yield (
             "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "
@@ -279,9 +302,26 @@ def _iter_caveats(
         )
 
 
+def _iter_outdated_caveats(side: ComparedSet) -> Iterator[str]:
+    """Yield warnings about features that an older release computed with a known bug."""
+    legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
+    if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
+        yield (
+            f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
+            "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
+        )
+    legacy = (provenance for provenance in side.metadata.made_by if provenance.revision < PWC_WARP_REVISION)
+    if any(has_legacy_pwc_warp(provenance.weights, provenance.settings) for provenance in legacy):
+        yield (
+            f"{side.metadata.location}: outdated flow features: in an older release, PWC-Net warped without "
+            "align_corners. Recompute them with `video-features extract --overwrite`"
+        )
+
+
 def _iter_distance_caveats(
     real: ComparedSet, fake: ComparedSet, metrics: Sequence[Metric], with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
+    """Yield warnings about properties of the two sets that bias a distance or its confidence interval."""
     num_real, num_fake = real.count_samples(), fake.count_samples()
     dim = fake.metadata.width
     baselines = ", ".join(metric.name for metric in with_baseline if metric.is_distance)

@@ -83,7 +83,7 @@ def format_score(value: float) -> str:
 
 
 def format_comparison(comparison: Comparison, *, where_all: str) -> Iterator[str]:
-    """Yield the lines of the report. `where_all` stands for the videos that it leaves out."""
+    """Yield the lines of the report. `where_all` tells the user where to find the omitted per-video values."""
     scores = comparison.scores.values()
     headers = "metric", "better", "value", "95% interval", "real-vs-real baseline"
     yield format_full_table(headers, list(map(_table_row, scores)))

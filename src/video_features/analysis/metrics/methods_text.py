@@ -13,7 +13,7 @@ from .comparison import Score, format_score
 from .metric_inputs import ComparedSet
 from .standards import Standard
 
-SHA256_PATTERN = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")  # the group is the part that is shown
+SHA256_PATTERN = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")  # captures the 12 digits that are printed
 
 
 def describe_protocol(
@@ -28,15 +28,7 @@ def describe_protocol(
     sizes = [_describe_size(side, side.count_samples(), side.metadata.videos, role) for side, role in sets]
     lines = [f"Embeddings: {_describe_features(standard, fake)}.", f"Samples: {' against '.join(sizes)}."]
     for metric, named in results.items():
-        own_deviations = [text for text in metric.deviations() if not (standard and text in standard.deviations)]
-        line = f"{', '.join(named)}: {metric.formula}."
-        for side, role in sets:
-            sampled = side.count_samples(sampled=True)
-            if role in metric.sampled_sets and sampled < side.count_samples():
-                line += f" Uses {sampled:,} random {role} embeddings."
-        if own_deviations:
-            line += f" Non-standard: {'; '.join(own_deviations)}."
-        lines.append(line)
+        lines.append(f"{', '.join(named)}: {_describe_metric(metric, sets)}")
     if standard and standard.deviations and any(metric.standard_name(standard) for metric in results):
         lines.append(f"Non-standard variant of {standard.name}: {'; '.join(standard.deviations)}.")
     if any(score.interval for score in scores):
@@ -46,6 +38,21 @@ def describe_protocol(
     if forced:
         lines.append(f"Compared despite these mismatches: {'; '.join(forced)}.")
     return "\n".join([*lines, f"Computed with video_features {get_library_versions()['video_features']}."])
+
+
+def _describe_metric(metric: Metric, sets: Sequence[tuple[ComparedSet, str]]) -> str:
+    """Describe a metric's formula, subsampling and deviations. `sets` pairs each set with its role."""
+    text = f"{metric.formula}."
+    for side, role in sets:
+        num_sampled = side.count_samples(sampled=True)
+        if role in metric.sampled_sets and num_sampled < side.count_samples():
+            text += f" Uses {num_sampled:,} random {role} embeddings."
+    standard = metric.context.standard
+    shared_deviations = standard.deviations if standard else ()  # the protocol lists these once, for all metrics
+    own_deviations = [deviation for deviation in metric.deviations() if deviation not in shared_deviations]
+    if own_deviations:
+        text += f" Non-standard: {'; '.join(own_deviations)}."
+    return text
 
 
 def describe_method(
@@ -62,7 +69,7 @@ def describe_method(
         text += f" against {_describe_size(real, score.rows[0], score.videos[0], 'reference')}"
     text += f", computed with video_features {get_library_versions()['video_features']}."
     if score.deviations:
-        name = standard and metric.standard_name(standard)
+        name = metric.standard_name(standard) if standard else None
         heading = f"Non-standard variant of {name}" if name else "Non-standard"
         text += f" {heading}: {'; '.join(score.deviations)}."
     if forced:

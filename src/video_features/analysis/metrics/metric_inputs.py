@@ -35,7 +35,7 @@ class ComparedSet:
     metadata: SetMetadata
     groups: VideoGroups = ()
     feature_set: FeatureSet | None = None  # None for a summary
-    index: OutputIndex | None = None  # likewise
+    index: OutputIndex | None = None  # None for a summary
 
     @property
     def videos(self) -> Sequence[SavedOutput]:
@@ -48,13 +48,16 @@ class ComparedSet:
         return self.groups
 
     def count_samples(self, *, sampled: bool = False) -> int:
-        """Count all embeddings, or only those in the random sample."""
+        """Count all embeddings, or only the embeddings in the random sample."""
         if sampled:
             return count_sampled(self.groups)
         return sum(moments.count for group in self.groups for moments in group.moments)
 
     def render_summary(self) -> bytes:
-        """Return an .npz file with `count` (2,), `mean` (2, D) and `factor` (2, K, D) of the halves, and `settings`."""
+        """Return the content of a summary file (.npz), which holds the moments of the two halves of the set.
+
+        Its arrays are `count` (2,), `mean` (2, D), `factor` (2, K, D), and the metadata as JSON in `settings`.
+        """
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
         factors = [np.linalg.qr(half.factor, mode="r") for half in halves]  # never store the embeddings themselves
         height = max(len(factor) for factor in factors)

@@ -15,7 +15,7 @@ from ...settings.recipes.recipe import find_recipe
 
 @dataclass(frozen=True)
 class Standard:
-    """A published metric, and how given embeddings deviate from those it is defined on."""
+    """A published metric, and how given embeddings deviate from the embeddings in its definition."""
 
     name: str
     recipe: str  # the recipe that extracts the standard embeddings
@@ -77,7 +77,7 @@ def _format_value(value: Any) -> str:
 
 
 def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -> bool:
-    """Compare by hash if one is published, or else by source, since downloads are verified."""
+    """Compare the weights by their published hash. Without a hash, the source suffices: downloads are verified."""
     from ...models import i3d  # model families are imported on demand
 
     recorded = provenance.weights.values()

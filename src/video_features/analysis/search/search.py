@@ -121,10 +121,10 @@ def search(
         progress: Show a progress bar on a terminal while the index is built.
 
     Returns:
-        The hits of each query, best first; those of `said` by video and time. Besides `path`, `start_seconds` and
-        `end_seconds`, each has `query`, `rank`, `score` and `best_seconds`, the time of its best frame. Texts have a
-        `probability` if the model is calibrated. Spoken words have their `sentence`, and their mean probability as
-        the score.
+        The hits of each query, best first. Hits of `said` are ordered by video and time instead. Besides `path`,
+        `start_seconds` and `end_seconds`, each hit has `query`, `rank`, `score` and `best_seconds`, the time of its
+        best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`,
+        and their score is the mean probability of the words.
 
     Raises:
         SettingsError: An argument is invalid, or no single feature fits the queries.
@@ -132,13 +132,7 @@ def search(
         WeightsError: The model cannot be loaded.
     """
     check_not_empty(Setting("folder"), fspath(folder))
-    if top is not None:
-        check_number("top", top, minimum=1, is_integer=True)
-    if min_score is not None:
-        check_number("min_score", min_score, minimum=-1, maximum=1)
-    if min_probability is not None:
-        check_number("min_probability", min_probability, minimum=0, maximum=1)
-    check_number("pad_seconds", pad_seconds, minimum=0, maximum=MAX_PAD_SECONDS)
+    _check_numbers(top, min_score, min_probability, pad_seconds)
     if output is not None:
         check_segment_path(output)
     if contact_sheet is not None:
@@ -146,22 +140,13 @@ def search(
     all_queries = parse_queries(text=text, image=image, like=like, said=said)
     if queries is not None:
         all_queries += read_queries(queries)
-    if not all_queries:
-        raise SettingsError(
-            "nothing to search for", hints=[either("give a text", Hint("{image}, {like}, {said} or {queries}"))]
-        )
-    if min_probability and not any(isinstance(query, TextQuery) for query in all_queries):
-        raise SettingsError(Message("{min_probability} applies only to texts"), hints=[Hint("use {min_score}")])
-    images = [query.image for query in all_queries if isinstance(query, ImageQuery)]
-    examples = [query.video.path for query in all_queries if isinstance(query, MomentQuery)]
-    guard = WriteGuard(folder_inputs(folder), queries, *images, *examples)
+    _check_queries(all_queries, min_probability)
+    guard = WriteGuard(folder_inputs(folder), queries, *_list_query_inputs(all_queries))
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
     rows = _search_folder(FolderItems(load_index(folder), is_lazy=True), all_queries, options)
-    unmatched = [query.label for query in all_queries if not rows[query]]
-    if unmatched and any(rows.values()):
-        log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
+    _warn_about_unmatched(all_queries, rows)
     table = HitTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
     if output is not None:
         save_segments(table, output, table.columns, guard)
@@ -170,7 +155,41 @@ def search(
     return protect_inputs(table, guard)
 
 
+def _check_numbers(top: int | None, min_score: float | None, min_probability: float | None, pad_seconds: float) -> None:
+    if top is not None:
+        check_number("top", top, minimum=1, is_integer=True)
+    if min_score is not None:
+        check_number("min_score", min_score, minimum=-1, maximum=1)
+    if min_probability is not None:
+        check_number("min_probability", min_probability, minimum=0, maximum=1)
+    check_number("pad_seconds", pad_seconds, minimum=0, maximum=MAX_PAD_SECONDS)
+
+
+def _check_queries(queries: Sequence[Query], min_probability: float | None) -> None:
+    if not queries:
+        raise SettingsError(
+            "nothing to search for", hints=[either("give a text", Hint("{image}, {like}, {said} or {queries}"))]
+        )
+    if min_probability and not any(isinstance(query, TextQuery) for query in queries):
+        raise SettingsError(Message("{min_probability} applies only to texts"), hints=[Hint("use {min_score}")])
+
+
+def _list_query_inputs(queries: Sequence[Query]) -> list[object]:
+    """Return the images and example videos of the queries, which the results must not overwrite."""
+    images = [query.image for query in queries if isinstance(query, ImageQuery)]
+    examples = [query.video.path for query in queries if isinstance(query, MomentQuery)]
+    return [*images, *examples]
+
+
+def _warn_about_unmatched(queries: Sequence[Query], rows: dict[Query, list[Hit]]) -> None:
+    """Name the queries without hits, unless the whole result is empty."""
+    unmatched = [query.label for query in queries if not rows[query]]
+    if unmatched and any(rows.values()):
+        log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
+
+
 def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[Hit]]:
+    """Return the hits of each query. Warns about missing videos, and about hits in videos that have changed."""
     check_outputs(items)
     index = items.index
     rows: dict[Query, list[Hit]] = {}
@@ -239,7 +258,10 @@ def _search_embeddings(
 
 
 def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int) -> list[Searched]:
-    """Return the outputs that lack a chunk. Evicts deleted and rewritten outputs, if the cache must have some."""
+    """Return the outputs for which the cache does not have the given chunk.
+
+    If the cache would then hold more outputs than the folder, evict the outputs that were deleted or rewritten.
+    """
     cached = cache.list_keys(chunk)
     new = [saved for saved in outputs if saved.version not in cached]
     listed = index.listing.outputs
@@ -255,7 +277,10 @@ def _index_readable(
     add: Callable[[Searched], object],
     progress: bool,
 ) -> list[Searched]:
-    """Add new outputs to the cache. Warns about those that cannot be read, and raises OutputError if none can."""
+    """Add the `new` outputs to the cache, and return all readable `outputs`.
+
+    Warns about each unreadable output, and raises OutputError if no output is readable.
+    """
 
     def try_to_add(saved: Searched) -> OutputError | None:
         try:

@@ -1,4 +1,4 @@
-"""Checks the SQL of `--where` for what SQLite accepts, but answers differently than its author expects.
+"""Checks the SQL of `--where` for conditions that SQLite accepts, but that select other rows than the user expects.
 
 SQLite sorts any text after any number, so `score > 0.9` holds for every row of a text column. `TypeChecker` splits a
 valid condition at its operators, from the weakest to the strongest, to find out what each column is compared with:
@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import product
+from itertools import chain, product
 from typing import Literal
 
 from ...errors import SettingsError, short_repr
@@ -33,7 +33,7 @@ def _words(text: str) -> frozenset[str]:
 COMPARISONS = _words("< <= > >= = == != <>")
 SEPARATORS = _words("and or , case when then else end from where having by select")
 CLAUSES = _words("select from where group having order partition limit union except intersect join on")
-MEMBERSHIP_TESTS = _words("is in between and")  # `and` is that of `between`
+MEMBERSHIP_TESTS = _words("is in between and")  # `and` as in `between x and y`
 TEXT_TESTS = _words("like glob regexp match escape isnull notnull")
 ARITHMETIC = _words("+ - * / % & | << >>")
 NUMERIC_FUNCTIONS = _words("abs round sign ceil ceiling floor trunc sqrt pow power exp ln log log2 log10 mod")
@@ -49,13 +49,13 @@ class ColumnContent:
 
     Attributes:
         first_text: Describes the first cell with text, and its row.
-        first_word: The same for text that is not a number, unlike `007`.
+        first_word: Describes the first cell whose text cannot be read as a number. Text such as `007` does not count.
         markers: The markers of missing values that occur, such as `NA`.
     """
 
     has_numbers: bool = False
     has_booleans: bool = False
-    has_large_integers: bool = False  # which a float would round
+    has_large_integers: bool = False  # integers that a float would round
     first_text: str = ""
     first_word: str = ""
     markers: set[str] = field(default_factory=set)
@@ -92,7 +92,10 @@ def quote_name(name: str) -> str:
 
 
 def requote_names(where: str) -> str:
-    """SQLite reads an unknown "name" as a string, so a typo would silently match. It never does so for `name`."""
+    """Replace the double quotes around column names with backticks, so that a misspelled name is an error.
+
+    SQLite silently reads an unknown name in double quotes as a string.
+    """
     return QUOTED.sub(lambda match: match[0] if match[1] is None else quote_name(match[1].replace('""', '"')), where)
 
 
@@ -121,7 +124,7 @@ def reject_python_syntax(where: str) -> None:
 
 
 class TypeChecker:
-    """Fits a valid condition to the content of the columns."""
+    """Checks a syntactically valid condition against the types of the columns, and adds the casts that it needs."""
 
     def __init__(self, where: str, columns: Mapping[str, ColumnContent]) -> None:
         self._where, self._columns = where, columns
@@ -132,7 +135,7 @@ class TypeChecker:
         """Return a condition in which `take > 5` works for `007`, `score = 'NA'` for nulls, and `ok = 'TRUE'` for 1.
 
         Raises:
-            SettingsError: A column with other text is used as a number.
+            SettingsError: A column with non-numeric text is used as a number.
         """
         self._require_number(self._check(self._parse(TOKEN.finditer(self._where))))
         condition = self._where
@@ -149,7 +152,7 @@ class TypeChecker:
                 break
             if word in ("(", "case"):
                 nodes.append(_Node(word, token.span(), self._parse(tokens, ")" if word == "(" else "end")))
-            elif len(nodes) > 1 and nodes[-1].text == ".":  # segments.score
+            elif len(nodes) > 1 and nodes[-1].text == ".":  # a qualified name, such as segments.score
                 nodes[-2:] = [_Node(token[0], (nodes[-2].span[0], token.end()))]
             elif word == "from" and nodes and nodes[-1].word == "distinct":  # `is distinct from` is like `is`
                 nodes.pop()
@@ -159,31 +162,36 @@ class TypeChecker:
 
     def _check(self, nodes: Sequence[_Node]) -> list[_Operand]:
         """Check an expression, a list or a subquery, and return the values that it may have."""
-        if len(nodes) == 1:  # which may be a column that is named like a keyword, such as `match`
+        if len(nodes) == 1:  # a single token may be a column that is named like a keyword, such as `match`
             return self._check_term(nodes)
         if nodes and nodes[0].word in ("select", "where", "partition", "order"):
             _, selected, *_ = [self._check(part) for part in _split(nodes, CLAUSES)]
             return selected
         if parts := _split(nodes, {","}):
-            return [value for part in parts for value in self._check(part)]
+            return self._check_all(parts)
         if parts := _split(nodes, {"and", "or"}):
             return self._check_numbers(parts)
         if nodes and nodes[0].word == "not":
             return self._check_numbers([nodes[1:]])
-        nodes = [node for node in nodes if node.word not in ("not", "distinct")]
+        return self._check_operation([node for node in nodes if node.word not in ("not", "distinct")])
+
+    def _check_all(self, parts: Sequence[Sequence[_Node]]) -> list[_Operand]:
+        return [value for part in parts for value in self._check(part)]
+
+    def _check_operation(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        """Like `_check`, for an expression without logical operators. Splits it at its weakest operator."""
         if parts := _split(nodes, COMPARISONS | MEMBERSHIP_TESTS, is_comparison=True):
             left, *others = map(self._check, parts)
             for right in others:
                 self._compare(left, right)
             return [A_NUMBER]
         if parts := _split(nodes, TEXT_TESTS):
-            for part in parts:
-                self._check(part)
+            self._check_all(parts)
             return [A_NUMBER]
         if parts := _split(nodes, ARITHMETIC):
             return self._check_numbers(parts)
         if parts := _split(nodes, {"||"}):
-            return _derive_text([value for part in parts for value in self._check(part)])
+            return _derive_text(self._check_all(parts))
         if _split(nodes, {"->", "->>"}):  # a JSON member has any type
             return []
         return self._check_term(nodes) if nodes else []
@@ -214,13 +222,14 @@ class TypeChecker:
         if function in NUMERIC_FUNCTIONS:
             return self._check_numbers(parts)
         first, *others = map(self._check, parts)
+        other_values = list(chain.from_iterable(others))
         if function in CHOOSING_FUNCTIONS:
             if function in ("min", "max", "nullif"):
-                self._compare(first, [value for values in others for value in values])
-            return [value for values in (first, *others) for value in values]
+                self._compare(first, other_values)
+            return first + other_values
         if function == "iif":
             self._require_number(first)
-            return [value for values in others for value in values]
+            return other_values
         if function in TEXT_FUNCTIONS or (function == "cast" and nodes[-1].word == "text"):
             return _derive_text(first)
         return [A_NUMBER] if function in COUNTING_FUNCTIONS or function == "cast" else []
@@ -233,7 +242,7 @@ class TypeChecker:
         for keyword, values in zip(keywords, branches, strict=True):
             if keyword != "when":
                 results += values
-            elif nodes[0].word == "when":
+            elif nodes[0].word == "when":  # without a subject, each `when` is a condition
                 self._require_number(values)
             else:
                 self._compare(subject, values)
@@ -253,7 +262,7 @@ class TypeChecker:
                 self._fit_literal(operand, other)
 
     def _fit_literal(self, column: _Operand, literal: _Operand) -> None:
-        """Let a quoted marker or boolean match the cells that were written that way."""
+        """Make a literal such as 'NA' or 'TRUE' match the cells with that text, which are stored as NULL or 1."""
         assert column.node is not None and literal.node is not None
         content = self._columns[column.column]
         text = _unquote(literal.node.text)
