@@ -30,6 +30,12 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
         dropped |= {"segments", "per", SHOTS, SPEECH}
     requested = provenance.requested_settings
     settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
+    return settings | _restore_local_checkpoints(provenance)
+
+
+def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
+    """Return the `model_name` or `weights` settings that point to the user's checkpoints, after checking the hashes."""
+    settings: dict[str, Any] = {}
     local_files: dict[str, str] = {}
     for key, weights in provenance.weights.items():
         # `source` is a URL or the path as the user gave it, which may be relative.
@@ -49,7 +55,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
 
 
 def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings without those that select a part of a video, such as `every` or `box`, for an image."""
+    """Drop the settings that select part of a video, such as `every` or `box`. They do not apply to a single image."""
     cls = family(feature).Settings
     dropped = [name for name in list_settings(Group.FRAMES, Group.STEPS, Group.REGION) if is_shared(cls, name)]
     return {name: value for name, value in settings.items() if name not in dropped}

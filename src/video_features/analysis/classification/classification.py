@@ -1,6 +1,6 @@
 """The result of `classify`: how a classifier is evaluated, and the report and the figure that show it.
 
-No video, or other group, is ever on both sides of a split: adjacent frames would leak.
+A video or group is never split between training and test, since its near-identical frames would inflate the accuracy.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Classification:
         evaluations: One per feature, by descending balanced accuracy. Empty if nothing could be evaluated.
         folds: The fold in which each video or group was tested. Empty without cross-validation.
         predictions: Time ranges with the columns `label` and `confidence`, the label's mean probability.
-        num_predicted: The number of videos that were predicted. Those with only background have no row.
+        num_predicted: The number of videos that were predicted. A video that is all background has no row.
         warnings: Caveats about the labels and the result, which were also logged.
         num_held_out: The number of held-out videos that were evaluated in place of a cross-validation, or 0.
         group: The column whose values were cross-validated, or None for videos.
@@ -101,7 +101,7 @@ class Classification:
         return self.evaluations[0].accuracy if self.evaluations else None
 
     def as_json(self) -> dict[str, Any]:
-        """Return the metrics of the best feature at the top level, and those of all under `features`."""
+        """Return the best feature's metrics at the top level, and every feature's metrics under `features`."""
         features = [asdict(evaluation) for evaluation in self.evaluations]
         best = features[0] if features else dict.fromkeys(metric.name for metric in fields(Evaluation))
         return best | {
@@ -135,7 +135,12 @@ class Classification:
 
 
 def format_classification(result: Classification, *, where_all: str, shortens: bool = False) -> str:
-    """Return the report. `where_all` follows the first predictions, and `shortens` limits the table of classes."""
+    """Return the report as text.
+
+    Args:
+        where_all: Tells the user where to find the predictions that the report omits.
+        shortens: Whether to omit the middle rows of a long table of classes.
+    """
     return "\n\n".join(_iter_paragraphs(result, where_all, shortens)) or "Nothing was evaluated or predicted."
 
 
@@ -164,7 +169,11 @@ def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "The least populated class")  # see `find_untestable_classes`
         tests = [test for _, test in StratifiedGroupKFold(count).split(labels, labels, groups) if len(test)]
-    return {str(names[group]): fold for fold, test in enumerate(tests) for group in np.unique(groups[test])}
+    group_folds = {}
+    for fold, test_indices in enumerate(tests):
+        for group in np.unique(groups[test_indices]):
+            group_folds[str(names[group])] = fold
+    return group_folds
 
 
 def cross_validate(samples: Samples, method: Method, folds: Mapping[str, int], progress: bool) -> Evaluation | None:
@@ -234,11 +243,10 @@ def _iter_paragraphs(result: Classification, where_all: str, shortens: bool) -> 
 def _describe_evaluation(result: Classification, group: str | None) -> str:
     if result.num_held_out:
         return f"Evaluation on {pluralize(result.num_held_out, 'held-out video')}"
-    groups = (
-        pluralize(len(result.folds), "video")
-        if group is None
-        else f"{len(result.folds)} values of {escape_unprintable(group)}"
-    )
+    if group is None:
+        groups = pluralize(len(result.folds), "video")
+    else:
+        groups = f"{len(result.folds)} values of {escape_unprintable(group)}"
     return f"{len(set(result.folds.values()))}-fold cross-validation over {groups}"
 
 
@@ -294,7 +302,7 @@ def _draw_evaluations(evaluations: Sequence[Evaluation], create_figure: Callable
 def _draw_confusion_matrix(axes: Axes, evaluation: Evaluation) -> None:
     counts = np.array(evaluation.confusion_matrix)
     names = [escape_unprintable(name) for name in evaluation.f1]
-    shares = counts / counts.sum(axis=1, keepdims=True).clip(min=1)  # a class may only be predicted
+    shares = counts / counts.sum(axis=1, keepdims=True).clip(min=1)  # a predicted class may have no true samples
     image = axes.imshow(shares, cmap="Blues", vmin=0, vmax=1)
     axes.figure.colorbar(image, label="share of the true class", shrink=0.7)
     if len(names) <= MAX_NAMED_CLASSES:

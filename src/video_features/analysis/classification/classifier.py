@@ -38,10 +38,11 @@ MIN_STEP_SECONDS = 1e-3  # the weight of a time step without duration
 
 @dataclass(frozen=True)
 class Classifier:
-    """What is needed to label further videos.
+    """A trained classifier, with everything that is needed to apply it to other videos.
 
     Attributes:
-        provenance: The feature that it was trained on, and `key` the array of that feature.
+        provenance: The model and settings that computed the training features.
+        key: The array or layer of the training features.
         background: The class that is left out of predictions.
         smooth_seconds: The default width of the smoothing window.
         training_videos: The `hash_videos` of the training set. Legacy files have none.
@@ -129,6 +130,7 @@ def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smoot
 
 
 def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: float) -> Iterator[SegmentRow]:
+    """Yield one row for each run of consecutive time steps that have the same class after smoothing."""
     steps = load_steps(output, classifier.key, classifier.per)
     probabilities = classifier.method.predict(classifier.parameters, steps.vectors, len(classifier.classes))
     best = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)
@@ -165,6 +167,6 @@ def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Proba
 
 
 def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return what the fingerprint covers, except for the segment table, which differs between datasets."""
+    """Return the settings that must match the training features. Each dataset may have its own segment table."""
     settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
     return {name: value for name, value in settings.items() if name != "segments"}

@@ -49,7 +49,7 @@ MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
 @dataclass
 class _EvaluatedClassifier:
-    """A classifier with its evaluation results. `feature_set` holds the outputs that the classifier can be applied to."""
+    """A classifier with its evaluation results. `feature_set` holds the outputs that the classifier applies to."""
 
     feature: str
     feature_set: FeatureSet

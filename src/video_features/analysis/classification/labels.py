@@ -1,6 +1,6 @@
 """Reads labels from tables or folder names, and pairs them with saved embeddings.
 
-A label's time steps are those of `results.time_ranges`, as in `table`:
+`results.time_ranges` decides which time steps a label covers, as it does for the rows of `table`:
 
     labels   |--- walk ---|      |-- eat --|
     steps    |  0  |  1  |  2  |  3  |  4  |  5  |
@@ -81,7 +81,7 @@ class Labels:
     """The labels of the videos that have saved features.
 
     Attributes:
-        groups: By path, the unit of cross-validation that each file belongs to: itself, or a value of a column.
+        groups: The cross-validation group of each file, by path: the path itself, or a value of the group column.
         unmatched: The paths in tables that have no saved features.
         held_out: The videos of a test or validation folder, which are never trained on.
     """
@@ -107,7 +107,7 @@ class Labels:
         return self.ranges.get(self.index.get_video(output), [])
 
     def split(self) -> tuple[Labels, Labels]:
-        """Return the labels to train on, and the held-out ones."""
+        """Return the labels to train on, and the held-out labels."""
         training = {video: ranges for video, ranges in self.ranges.items() if video not in self.held_out}
         held_out = {video: ranges for video, ranges in self.ranges.items() if video in self.held_out}
         return replace(self, ranges=training), replace(self, ranges=held_out)
@@ -170,11 +170,19 @@ def read_labels(
             _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
     if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
         labels.warnings.append("the folders train and test are pooled; to hold test out, pass only their parent folder")
+    _check_labels(labels, label_column)
+    return labels
+
+
+def _check_labels(labels: Labels, label_column: str) -> None:
+    """Raise SettingsError if no video got a label. Add warnings about unmatched videos and labels without an end."""
     if labels.unmatched:
         count = pluralize(len(labels.unmatched), "labeled video")
         missing = f"no saved features for {count}, such as {min(labels.unmatched)}"
         if not labels.ranges:
-            raise SettingsError(f"{missing}; name the videos that were extracted, such as {index.videos[0].path}")
+            raise SettingsError(
+                f"{missing}; name the videos that were extracted, such as {labels.index.videos[0].path}"
+            )
         labels.warnings.append(missing)
     if not labels.ranges:
         raise SettingsError(f"no row has a {label_column}")
@@ -184,7 +192,6 @@ def read_labels(
         labels.warnings.append(
             f"{count} without an end, such as {open_ended[0].describe()}; give point events a duration"
         )
-    return labels
 
 
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
@@ -238,25 +245,33 @@ def collect_samples(
         classes += [label for _, label in pairs]
         groups += [labels.groups[video]] * len(pairs)
 
-    warnings = []
+    warnings = list(_iter_unused_range_warnings(name, outputs, labels, used))
+    videos = frozenset(output.source for output in outputs)
+    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(classes, str), groups, videos, warnings)
+
+
+def _iter_unused_range_warnings(
+    name: str, outputs: Sequence[SavedOutput], labels: Labels, used: set[tuple[str, LabeledRange]]
+) -> Iterator[str]:
+    """Warn about labeled ranges that cover no time step. `used` has the (path, range) pairs that do cover a step."""
     all_ranges = dict.fromkeys((output.source, labeled) for output in outputs for labeled in labels.get_ranges(output))
     unused = [pair for pair in all_ranges if pair not in used]
     if unused:
         video, labeled = unused[0]
-        warnings.append(
+        yield (
             f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
             f"{labeled.describe()} in {video}; "
             "check that the times are seconds, or extract more frames with `extract --fps`"
         )
-    videos = frozenset(output.source for output in outputs)
-    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(classes, str), groups, videos, warnings)
 
 
 def _add_folder_names(labels: Labels, folder: Location) -> None:
     """Label the videos in `folder/CLASS/`, or in `folder/train/CLASS/` and `folder/test/CLASS/`."""
     root = parse_location(canonical_location(str(folder)))
     videos = labels.index.videos
-    moved = _find_links(videos, root) | _find_moved_files(videos, root) if isinstance(root, Path) else {}
+    moved = {}
+    if isinstance(root, Path):
+        moved = _find_links(videos, root) | _find_moved_files(videos, root)
     current_paths = [path for video in videos for path in moved.get(video) or [video.path]]
     has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
     class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
@@ -309,7 +324,10 @@ def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVide
 def _find_class_folders(
     labels: Labels, root: Location, moved: Mapping[SavedVideo, list[str]], depth: int
 ) -> dict[SavedVideo, tuple[str, ...]]:
-    """Return the first `depth` folders below `root` in which each video is now. Adds warnings about moved videos."""
+    """Return the first `depth` folders below `root` in which each video is now. Adds warnings about moved videos.
+
+    `moved` has the current paths of each moved or linked video. An empty list means that the video was not found.
+    """
 
     def get_class_folder(path: str) -> tuple[str, ...] | None:
         names = _get_subfolders(root, path)
@@ -323,7 +341,7 @@ def _find_class_folders(
         paths = moved.get(video) or [video.path]
         if video in moved and not moved[video] and old_folder is not None:
             deleted.append(video.path)
-        elif video in moved and unmoved_paths.issuperset(paths):  # it was extracted there too
+        elif video in moved and unmoved_paths.issuperset(paths):  # the new path has features of its own
             continue
         folder, *other_folders = {get_class_folder(path) for path in paths}
         if other_folders:
@@ -349,7 +367,7 @@ def _get_subfolders(root: Location, path: str) -> tuple[str, ...]:
 
 
 def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
-    """Return the links below `root` to videos that were extracted elsewhere, or in a hidden store such as `.git`."""
+    """Return the links below `root` to videos that were extracted elsewhere, or in a hidden folder such as `.git`."""
     by_target = defaultdict[str, list[SavedVideo]](list)
     for video in videos:
         folders = _get_subfolders(root, video.path)
@@ -386,7 +404,7 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
 
 
 def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
-    """Return the file or folder of frames below `root` that has the end of a video's path, with a class folder."""
+    """Look for a video below `root` by the end of its old path, such as `cat/a.mp4`. Returns one path or none."""
     parts = split_path(video.path)
     candidates = (root.joinpath(*parts[start:]) for start in range(len(parts) - 1))
     for path in candidates:
@@ -396,10 +414,12 @@ def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
 
 
 def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str, group_column: str | None) -> None:
+    """Add the rows of a segment table to `labels`. `name` identifies the table in messages."""
     if not table:
         raise SettingsError(f"{name}: has no rows")
     label_column = _find_column(table, label_column, name, "label_column")
-    group_column = group_column and _find_column(table, group_column, name, "group")
+    if group_column:
+        group_column = _find_column(table, group_column, name, "group")
     videos = labels.index.match_paths(row.path for row in table)
     missing = []
     for row in table:
@@ -420,14 +440,21 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
             for video in videos[row.path]:
                 labels.add(video, LabeledRange(label, start, end), group if group_column else None)
     if missing:
-        warning = f"{name}: ignored {pluralize(len(missing), 'row')} with an empty {label_column}"
-        if markers := sorted(set(missing) - {""}):
-            warning += f" or {', '.join(markers)}, which marks a missing value; if it is a class, rename it"
-        labels.warnings.append(warning)
+        labels.warnings.append(_describe_unlabeled_rows(name, label_column, missing))
+
+
+def _describe_unlabeled_rows(name: str, label_column: str, cells: Sequence[str]) -> str:
+    warning = f"{name}: ignored {pluralize(len(cells), 'row')} with an empty {label_column}"
+    if markers := sorted(set(cells) - {""}):
+        warning += f" or {', '.join(markers)}, which marks a missing value; if it is a class, rename it"
+    return warning
 
 
 def _read_cell_as_written(row: SegmentRow, column: str) -> str:
-    """Return a class or a group as it was written: 1.1 and 1.10 differ, but pandas writes the class 1 as 1.0."""
+    """Return a class or group name as the file spells it, so that 1.1 and 1.10 stay distinct.
+
+    The exception is 1.0, which is read as 1, because pandas may write integer classes as floats.
+    """
     spelling = row.get_spellings().get(column)
     if spelling is None or re.fullmatch(r"-?\d+\.0+", spelling):
         return cell_text(row.columns.get(column))
@@ -449,7 +476,7 @@ def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> s
 
 
 def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
-    """Return each time step, or each piece of a long one, with the ranges that it belongs to."""
+    """Return each time step, or each piece of a long step, with the ranges that it belongs to."""
     starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
     lookup = find_steps(features, TimeRanges(starts, ends))
     covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]

@@ -19,7 +19,7 @@ class SavedLayer(NamedTuple):
 
 
 def list_layers(output: SavedOutput) -> dict[str, SavedLayer]:
-    """Return the layers by key. If the output has several arrays, the keys start with theirs: `rgb_layer8`."""
+    """Return the layers by key. If the output has several arrays, each key starts with its array: `rgb_layer8`."""
     settings = output.metadata.provenance.settings
     shapes = output.metadata.shapes
     requested = settings.get("layers")
@@ -38,7 +38,7 @@ def list_layers(output: SavedOutput) -> dict[str, SavedLayer]:
 
 
 def get_array_key(output: SavedOutput, key: str) -> str:
-    """Return the array that holds the values of an array's or a layer's key."""
+    """Return `key` if it names an array, or else the key of the array that contains this layer."""
     return key if key in output.metadata.shapes else list_layers(output)[key].array_key
 
 

@@ -30,7 +30,8 @@ class LinearProbe(Method):
             scaler = StandardScaler()
             model = LogisticRegression(max_iter=MAX_ITERATIONS, class_weight="balanced" if self.balance else None)
             model.fit(scaler.fit_transform(vectors), targets)
-            fitted = present[-len(model.coef_) :]  # of two classes, the first keeps a logit of 0
+            # For two classes, scikit-learn fits only the second class's logit. The first logit stays 0.
+            fitted = present[-len(model.coef_) :]
             weight[fitted] = model.coef_ / scaler.scale_
             bias[fitted] = model.intercept_ - weight[fitted] @ scaler.mean_
         return {"weight": weight, "bias": bias}

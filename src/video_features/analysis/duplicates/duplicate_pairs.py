@@ -48,7 +48,7 @@ class Pair:
         match_start_seconds: Start of the matching range in the kept video.
         match_end_seconds: End of that range.
         similarity: The cosine similarity that at least `share` of the duplicate reaches after temporal alignment.
-            With `against`, it is `share` of the shorter of the two, which may be the match.
+            With `against`, `share` refers to the shorter of the two videos, which may be the match.
         group: An index shared by all duplicates of the same kept video.
     """
 
@@ -140,14 +140,14 @@ class Duplicates:
 
 
 def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> GuardedFolder:
-    """Raise OutputError if one of the two files cannot be written."""
+    """Return the report's folder. Raises OutputError if the table of pairs or the keep list cannot be written."""
     folder = GuardedFolder(root, "duplicates", guard, _is_report_file)
     folder.check(f"pairs.{format}", KEEP_FILE)
     return folder
 
 
 def write_report(result: Duplicates, folder: GuardedFolder, format: str) -> tuple[str, ...]:
-    """Write both files and return their locations."""
+    """Write the table of pairs and the keep list, and return their locations."""
     pairs_file = f"pairs.{format}"
     pairs = (SegmentRow(pair.path, pair.start_seconds, pair.end_seconds, pair.to_columns()) for pair in result.pairs)
     kept = (SegmentRow(video.path, video.start_seconds, video.end_seconds, {"id": video.id}) for video in result.keep)
@@ -161,7 +161,7 @@ def _is_report_file(storage: Storage, name: str) -> bool:
     columns = list(peek_table(storage, name))
     if name != KEEP_FILE:
         return columns == [*PAIR_RANGE, *PAIR_COLUMNS]
-    # Anyone's list of videos may have these columns, but ours is always beside a table of pairs.
+    # A user's own list may have the same columns, but a keep list from `duplicates` is always beside a table of pairs.
     pairs_files = (f"pairs.{format}" for format in REPORT_FORMATS)
     has_pairs = any(storage.size(file) and _is_report_file(storage, file) for file in pairs_files)
     return has_pairs and columns == [*SEGMENT_COLUMNS, *KEEP_COLUMNS]

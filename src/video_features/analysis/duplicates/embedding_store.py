@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
+from typing import IO
 
 import numpy as np
 import numpy.typing as npt
@@ -38,12 +39,12 @@ from .neighbor_search import Indices
 
 log = logging.getLogger(__name__)
 
-BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank one is ignored
+BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank embedding is ignored
 MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
 # Encoders and editors add or drop a few frames, and a sample may fall on either side of a fade to black.
 LENGTH_TOLERANCE_SECONDS = 1.0
 MAX_LENGTH_TOLERANCE = 0.2  # as a share of the length, for short clips
-LocationRank = tuple[bool, int, bool]
+LocationRank = tuple[bool, int, bool]  # is missing, rank of its folder, is disposable; lower is kept first
 
 GRAYS = [(level, level, level) for level in (0, 8, 16, 32, 64, 128, 192, 255)]
 BLANK_COLORS = [*GRAYS, (255, 0, 0), (0, 255, 0), (0, 0, 255)]
@@ -53,7 +54,7 @@ DEFAULT_FPS = 25
 SILENT_SECONDS = 31  # fills an audio window of up to 30 s
 SAMPLE_RATE = 16_000
 SAMPLE_BYTES = 2
-# These depend on the videos or the device of the original run.
+# Settings that depend on the videos or the device of the original run.
 RUN_SPECIFIC_SETTINGS = ("extraction_total", "video_stream", "audio_stream", "precision", "tf32")
 
 
@@ -64,9 +65,9 @@ class StoredVideo:
     output: SavedOutput
     rows: slice
     times: npt.NDArray[np.float64]  # (n, 2): start and end in seconds
-    key_rows: Indices  # the rows used in the neighbor search; a static video has one
+    key_rows: Indices  # the rows used in the neighbor search; a static video has only one key row
     seconds: float  # duration of the video; NaN if unknown
-    content_share: float = 1.0  # of the extracted time, the fraction that is not blank
+    content_share: float = 1.0  # the fraction of the extracted time that is not blank
     is_shot: bool = False
 
     @property
@@ -105,31 +106,41 @@ def store_embeddings(
     count = 0
     with translate_write_errors(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
         for output in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
-            features = output.load()
-            has_content, drifts = [], []
-            for block in map(l2_normalize, output.iter_vectors(key, features)):
-                is_kept = block.any(axis=1) & (block @ blanks.T < BLANK_SIMILARITY).all(axis=1)
-                has_content.append(is_kept)
-                vectors = block[is_kept]
-                # The cosine distance of each embedding from its predecessor.
-                drifts.append(1 - np.einsum("nd,nd->n", vectors, np.roll(vectors, 1, axis=0)))
-                file.write(vectors.tobytes())
-            starts, ends = features.start_seconds, features.end_seconds
-            is_content = np.concatenate(has_content)
-            times = np.stack([starts, ends], axis=1)[is_content]
-            durations = ends - starts if has_uneven_steps(output.metadata.provenance.settings) else None
-            share = float(np.average(is_content, weights=durations))
-            total_drift = np.concatenate(drifts).clip(0).cumsum(dtype=float)
-            _, key_rows = np.unique(total_drift // MIN_DRIFT, return_index=True)  # the first row after each MIN_DRIFT
-            seconds = output.metadata.source.length_seconds or float(ends[-1] - starts[0])
-            videos.append(
-                StoredVideo(output, slice(count, count + len(times)), times, count + key_rows, seconds, share)
-            )
-            count += len(times)
+            video = _append_video(file, output, key, blanks, first_row=count)
+            videos.append(video)
+            count = video.rows.stop
         file.flush()
         shape = count, blanks.shape[1]
         mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
     return np.asarray(mapped), _sort_by_keep_priority(videos, ranks)
+
+
+def _append_video(file: IO[bytes], output: SavedOutput, key: str, blanks: Vectors, *, first_row: int) -> StoredVideo:
+    """Append an output's normalized, non-blank embeddings to a file that already holds `first_row` embeddings."""
+    features = output.load()
+    has_content, drifts = [], []
+    for block in map(l2_normalize, output.iter_vectors(key, features)):
+        is_kept = block.any(axis=1) & (block @ blanks.T < BLANK_SIMILARITY).all(axis=1)
+        has_content.append(is_kept)
+        vectors = block[is_kept]
+        # The cosine distance of each embedding from its predecessor.
+        drifts.append(1 - np.einsum("nd,nd->n", vectors, np.roll(vectors, 1, axis=0)))
+        file.write(vectors.tobytes())
+
+    starts, ends = features.start_seconds, features.end_seconds
+    is_content = np.concatenate(has_content)
+    times = np.stack([starts, ends], axis=1)[is_content]
+    durations = ends - starts if has_uneven_steps(output.metadata.provenance.settings) else None
+    total_drift = np.concatenate(drifts).clip(0).cumsum(dtype=float)
+    _, key_rows = np.unique(total_drift // MIN_DRIFT, return_index=True)  # the first row after each MIN_DRIFT
+    return StoredVideo(
+        output,
+        rows=slice(first_row, first_row + len(times)),
+        times=times,
+        key_rows=first_row + key_rows,
+        seconds=output.metadata.source.length_seconds or float(ends[-1] - starts[0]),
+        content_share=float(np.average(is_content, weights=durations)),
+    )
 
 
 def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
@@ -140,7 +151,10 @@ def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
 
 
 def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
-    """Return unit vectors (n, D). Raises VideoFeaturesError if the model cannot be loaded or yields none."""
+    """Embed solid colors or silence with the model that computed the features, as unit vectors (n, D).
+
+    Raises VideoFeaturesError if the model cannot be loaded or yields no embedding.
+    """
     restored = drop_timing_settings(provenance.feature, restore_model_settings(provenance))
     settings = {name: value for name, value in restored.items() if name not in RUN_SPECIFIC_SETTINGS}
     extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
@@ -155,7 +169,7 @@ def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
 def _rank_by_location(
     outputs: Sequence[SavedOutput], folder_ranks: Mapping[SavedOutput, int]
 ) -> dict[SavedOutput, LocationRank]:
-    """Prefer files that still exist, then preferred folders, then footage to what a scan skips."""
+    """Prefer files that still exist, then preferred folders, then ordinary files over proxies and trashed files."""
     paths = {output: PurePosixPath(output.source.replace("\\", "/")) for output in outputs}
     proxies = find_proxies(list(paths.values()))
     ranks = {}
@@ -185,31 +199,35 @@ def _get_quality_rank(video: StoredVideo) -> tuple[int, int, bool, str, str]:
 
 
 def _sort_by_keep_priority(videos: Sequence[StoredVideo], folder_ranks: Mapping[SavedOutput, int]) -> list[StoredVideo]:
-    """Sort by location, then by length, and by quality among videos of about the same length.
-
-    The next video is always the best of those that are nearly as long as the longest remaining one. Rounding the
-    lengths would separate two copies that differ by one frame.
-    """
+    """Sort by location, then by length, and by quality among videos of about the same length."""
     ranks = _rank_by_location([video.output for video in videos], folder_ranks)
     by_location = defaultdict[LocationRank, list[StoredVideo]](list)
     for video in videos:
         by_location[ranks[video.output]].append(video)
-    ordered = []
+    ordered: list[StoredVideo] = []
     for rank in sorted(by_location):
-        group = sorted(by_location[rank], key=lambda video: -video.content_length)
-        candidates: list[tuple[tuple[int, int, bool, str, str], int]] = []  # a heap of quality ranks and indices
-        taken = set[int]()
-        num_candidates = 0
-        for index, longest in enumerate(group):
-            min_length = longest.content_length - longest.length_tolerance
-            while num_candidates < len(group) and group[num_candidates].content_length >= min_length:
-                heapq.heappush(candidates, (_get_quality_rank(group[num_candidates]), num_candidates))
-                num_candidates += 1
-            while index not in taken:
-                _, best = heapq.heappop(candidates)
-                taken.add(best)
-                ordered.append(group[best])
+        ordered += _iter_by_length_and_quality(by_location[rank])
     return ordered
+
+
+def _iter_by_length_and_quality(videos: Sequence[StoredVideo]) -> Iterator[StoredVideo]:
+    """Repeatedly yield the video of the best quality that is nearly as long as the longest remaining video.
+
+    Sorting by rounded lengths instead could separate two copies that differ by one frame.
+    """
+    by_length = sorted(videos, key=lambda video: -video.content_length)
+    candidates: list[tuple[tuple[int, int, bool, str, str], int]] = []  # a heap of quality ranks and indices
+    taken = set[int]()
+    next_index = 0
+    for index, longest in enumerate(by_length):
+        min_length = longest.content_length - longest.length_tolerance
+        while next_index < len(by_length) and by_length[next_index].content_length >= min_length:
+            heapq.heappush(candidates, (_get_quality_rank(by_length[next_index]), next_index))
+            next_index += 1
+        while index not in taken:
+            _, best = heapq.heappop(candidates)
+            taken.add(best)
+            yield by_length[best]
 
 
 def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Features:

@@ -22,6 +22,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
+from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
@@ -63,8 +64,8 @@ def find_duplicates(
 
     Args:
         folder: Path or URL of an output folder.
-        threshold: Minimum cosine similarity of matching embeddings. Without one, the result has sample pairs at
-            several thresholds to help choose it.
+        threshold: Minimum cosine similarity of matching embeddings. If it is omitted, the result has sample pairs at
+            several thresholds, to help choose a value.
         against: A second output folder, such as a training set. Then only pairs across the two sets are reported:
             `path` is in `folder`, `match_path` is in `against`, and either may be an excerpt of the other.
         prefer: Folders of video files, in order of priority. Their videos are kept rather than copies elsewhere.
@@ -80,9 +81,7 @@ def find_duplicates(
         SettingsError: An argument is invalid.
         OutputError: The features cannot be read or are not comparable.
     """
-    argument: object = threshold
-    if isinstance(argument, PathLike) or (isinstance(argument, str) and not argument.replace(".", "").isdigit()):
-        raise SettingsError(f"threshold must be a number, got {short_repr(argument)}; pass a second folder as against=")
+    _reject_folder_as_threshold(threshold)
     if threshold is not None:
         _check_fraction("threshold", threshold)
     _check_fraction("share", share)
@@ -139,14 +138,7 @@ def find_duplicates_in(
     others = against.videos if against else ()
     warnings = check_comparable_sets(feature_set, against, key) if against else []
     ranks = _rank_by_folder(feature_set.videos, prefer)
-    blanks = np.empty((0, feature_set.get_embedding_dim(key)), np.float32)
-    if not with_flat:
-        try:
-            blanks = compute_blank_embeddings(feature_set.provenance, key)
-        except VideoFeaturesError as error:
-            warnings.append(
-                Message("blank frames and silence are compared too; recognizing them needs the model: {}", error)
-            )
+    blanks = _get_blank_embeddings(feature_set, key, warnings, with_flat=with_flat)
     both = replace(feature_set, videos=[*feature_set.videos, *others])
     vectors, videos = store_embeddings(both, key, blanks, progress=progress, ranks=ranks)
     warnings += _describe_omissions(feature_set, against, videos)
@@ -154,24 +146,22 @@ def find_duplicates_in(
     if by_shot:
         videos = [shot for video in videos for shot in split_into_shots(video)]
 
-    thresholds = SAMPLE_THRESHOLDS if threshold is None else (threshold,)
+    lowest = min(SAMPLE_THRESHOLDS) if threshold is None else threshold
     matcher: DuplicateMatcher
     if against:
-        matcher = CrossSetMatcher(vectors, videos, share, min(thresholds), others, progress=progress)
+        matcher = CrossSetMatcher(vectors, videos, share, lowest, others, progress=progress)
     else:
-        matcher = DuplicateMatcher(vectors, videos, share, min(thresholds), progress=progress)
-    samples = []
-    for current, previous in zip(thresholds, (math.inf, *thresholds), strict=False):
-        matches = matcher.find_matches(current)
-        pairs = _to_pairs(matches, videos)
-        added = sorted((pair for pair in pairs if pair.similarity < previous), key=lambda pair: pair.similarity)
-        samples.append(Sample(current, len(pairs), tuple(added[:PAIRS_PER_SAMPLE])))
+        matcher = DuplicateMatcher(vectors, videos, share, lowest, progress=progress)
     if threshold is None:
-        matches, pairs = [], ()
+        matches = []
+        samples = list(_iter_threshold_samples(matcher, videos))
+    else:
+        matches = matcher.find_matches(threshold)
+        samples = [_to_sample(threshold, _to_pairs(matches, videos))]
     num_embeddings = sum(video.num_steps for video in both.videos)
     return Duplicates(
         samples=tuple(samples),
-        pairs=pairs,
+        pairs=_to_pairs(matches, videos),
         keep=tuple(_list_kept(feature_set.videos, [videos[match.video] for match in matches])),
         files=(),
         rows=num_embeddings,
@@ -183,6 +173,40 @@ def find_duplicates_in(
     )
 
 
+def _get_blank_embeddings(feature_set: FeatureSet, key: str, warnings: list[str], *, with_flat: bool) -> Vectors:
+    """Return the embeddings of the blank content to ignore. If the model fails, add a warning and return none."""
+    no_blanks = np.empty((0, feature_set.get_embedding_dim(key)), np.float32)
+    if with_flat:
+        return no_blanks
+    try:
+        return compute_blank_embeddings(feature_set.provenance, key)
+    except VideoFeaturesError as error:
+        warnings.append(
+            Message("blank frames and silence are compared too; recognizing them needs the model: {}", error)
+        )
+        return no_blanks
+
+
+def _iter_threshold_samples(matcher: DuplicateMatcher, videos: Sequence[StoredVideo]) -> Iterator[Sample]:
+    previous = math.inf
+    for threshold in SAMPLE_THRESHOLDS:
+        yield _to_sample(threshold, _to_pairs(matcher.find_matches(threshold), videos), previous)
+        previous = threshold
+
+
+def _to_sample(threshold: float, pairs: Sequence[Pair], previous_threshold: float = math.inf) -> Sample:
+    """Count the pairs, and pick the least similar pairs that the previous, stricter threshold did not find."""
+    added = [pair for pair in pairs if pair.similarity < previous_threshold]
+    added.sort(key=lambda pair: pair.similarity)
+    return Sample(threshold, len(pairs), tuple(added[:PAIRS_PER_SAMPLE]))
+
+
+def _reject_folder_as_threshold(argument: object) -> None:
+    """Catch `find_duplicates("test", "train")`, where the second folder is passed in place of the threshold."""
+    if isinstance(argument, PathLike) or (isinstance(argument, str) and not argument.replace(".", "").isdigit()):
+        raise SettingsError(f"threshold must be a number, got {short_repr(argument)}; pass a second folder as against=")
+
+
 def _check_fraction(name: str, value: float) -> None:
     check_number(name, value, minimum=0, maximum=1)
     if value == 0:
@@ -192,7 +216,7 @@ def _check_fraction(name: str, value: float) -> None:
 def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
-    """Return the features of one model in the folder and, if there is one, in the folder to check against."""
+    """Return the features of one model from the folder `path`, and from the folder `against` if it is given."""
     index = load_index(path).without_stray_arrays()
     first = index.select_embeddings(feature)
     index.warn_about_missing()
@@ -224,6 +248,8 @@ def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos:
 
 
 def _to_pairs(matches: Sequence[Match], videos: Sequence[StoredVideo]) -> tuple[Pair, ...]:
+    """Convert matches, which refer to videos by index, to pairs with paths and times, grouped by their original."""
+
     def locate(video: int, span: tuple[float, float]) -> tuple[str, float | None, float | None]:
         start, end = (None if math.isnan(seconds) else round(seconds, 3) for seconds in span)
         return videos[video].output.source or videos[video].output.name, start, end
@@ -256,7 +282,7 @@ def _rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathL
 
 
 def _is_below(root: Location, path: str) -> bool:
-    """Return whether a video, or the target of its link, is in a folder without links in its path."""
+    """Return whether a video, or the target of its link, is below `root`, which must be a resolved path."""
     return any(relative_parent(root, form) is not None for form in (path, canonical_location(path)))
 
 

@@ -28,7 +28,7 @@ from .neighbor_search import SEARCH_ROUNDS, Indices, NeighborSearch
 MAX_CANDIDATES = 6  # videos that each video is aligned with
 VOTE_EXPONENT = 16  # an embedding votes with this power of its similarity: a few exact matches beat many loose ones
 CROWD_SIZE = 50  # this many duplicates of one video can fill the clusters and hide it from other videos
-MIN_COVERAGE = 0.5  # required to drop a video: an intro followed by an hour of black may be a podcast
+MIN_COVERAGE = 0.5  # a mostly blank video is never dropped: an intro and an hour of black may be a podcast
 SIMILARITY_SLACK = 0.05  # an embedding this far below the similarity of a match still belongs to the match
 
 NUM_PROBES = 120  # evenly spaced times at which a video is compared
@@ -41,7 +41,8 @@ class Match:
 
     video: int
     original: int
-    similarity: float  # reached by `share` of the video; decides the match, since a shared intro does not raise it
+    # The similarity that `share` of the video reaches. It decides the match, since a shared intro does not raise it.
+    similarity: float
     mean: float  # mean similarity, which is better at choosing among several originals
     span: tuple[float, float]  # start and end in seconds
     original_span: tuple[float, float]
@@ -89,16 +90,17 @@ class DuplicateMatcher:
         return self._matches[video, original]
 
     def _assign_sides(self) -> list[int]:
-        """Number the outputs in keep priority. Only videos of different sides are compared."""
+        """Return each video's side, which is the keep priority of its output. Videos of one side are not compared."""
         files: dict[SavedOutput, int] = {}
         return [files.setdefault(video.output, len(files)) for video in self._videos]
 
     def _select_matches(self, threshold: float) -> dict[int, Match]:
+        """Return the best match of each duplicate video, by the video's index."""
         selected: dict[int, Match] = {}
         for video, candidates in enumerate(with_progress_bar(self._candidates, "Comparing videos", self._progress)):
             # Compare with kept videos only: a copy of a copy may share nothing with the original.
             kept = {selected[other].original if other in selected else other for other in candidates}
-            kept = {other for other in kept if self._files[other] != self._files[video]}  # other time ranges
+            kept = {other for other in kept if self._files[other] != self._files[video]}  # never within one file
             alignments = [self.match(video, other) for other in sorted(kept)]
             matches = [match for match in alignments if match.similarity >= threshold]
             if matches and self._videos[video].coverage > MIN_COVERAGE:
@@ -125,7 +127,7 @@ class DuplicateMatcher:
 
 
 class CrossSetMatcher(DuplicateMatcher):
-    """Matches only across two sets. A video is a duplicate if it is part of one in `against`, or contains one."""
+    """Matches only across two sets. A video is a duplicate if it contains, or is part of, a video of `against`."""
 
     _searches_both_ways = True
 

@@ -50,10 +50,15 @@ class NeighborSearch:
     def nearest(
         self, rows: Indices, owners: Indices, sides: Indices | None = None, *, both_ways: bool = False
     ) -> tuple[npt.NDArray[np.int32], Vectors]:
-        """Run one round, and return the owner and the similarity of each row's nearest neighbor, or 0. Both are (N,).
+        """Run one round of the search among `rows`.
 
-        `owners` (N,) is the video or shot of each row, and `sides` (N,) its file or set, by default its owner. Only
-        rows of a lower-indexed side count as neighbors or, with `both_ways`, of any other side.
+        Args:
+            owners: The video or shot of each row, (N,).
+            sides: The file or set of each row, (N,). By default, its owner.
+            both_ways: Accept neighbors from any other side. By default, a neighbor's side must have a lower index.
+
+        Returns:
+            The owner of each row's nearest neighbor, and their similarity. Both are (N,), and 0 without a neighbor.
         """
         if sides is None:
             sides = owners

@@ -28,7 +28,9 @@ MINOR_SETTINGS = {
 FRAME_SIZE = "picture size"  # the key in summary files
 MAX_LISTED_VALUES = 3
 SHOWN_HASH_DIGITS = 12
-MIN_DIFFERENCE = 0.2  # sets differ if this fraction of their videos does, or their median durations do by this much
+# Two sets are reported as different if this fraction of their videos differs in a property, or if their median
+# durations differ by this fraction.
+MIN_DIFFERENCE = 0.2
 # Entries of `versions` that are not libraries. `compare` reports the revisions that affect a metric.
 NOT_LIBRARIES = ("python", REVISION_KEY, ARCHITECTURE_KEY)
 
@@ -58,18 +60,8 @@ class SetMetadata:
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
         location = display_location(feature_set.root)
-        shapes = sidecars[0].shapes
-        remarks = []
-        if missing := feature_set.count_missing():
-            remarks.append(f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`")
-        if not all(provenance.weights for provenance in distinct.values()):
-            remarks.append("the outputs have no metadata, so weights and settings were not checked")
-        if len(shapes[key]) > 2:
-            remarks.append(f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last")
-        if requested_key is None and len(shapes) > 1:
-            remarks.append(
-                Message("using {} out of {}", key, " and ".join(shapes), hints=[Hint("choose another with {key}")])
-            )
+        has_metadata = all(provenance.weights for provenance in distinct.values())
+        remarks = list(_iter_remarks(feature_set, key, is_default_key=requested_key is None, has_metadata=has_metadata))
         durations = [sidecar.source.length_seconds for sidecar in sidecars if sidecar.source.length_seconds]
         seconds = median(durations) if durations else None
         dim = feature_set.get_embedding_dim(key)
@@ -80,6 +72,20 @@ class SetMetadata:
         return "sample rate" in self.circumstances and "frame rate" not in self.circumstances
 
 
+def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, has_metadata: bool) -> Iterator[str]:
+    """Yield the warnings about a single set."""
+    location = display_location(feature_set.root)
+    shapes = feature_set.videos[0].metadata.shapes
+    if missing := feature_set.count_missing():
+        yield f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`"
+    if not has_metadata:
+        yield "the outputs have no metadata, so weights and settings were not checked"
+    if len(shapes[key]) > 2:
+        yield f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last"
+    if is_default_key and len(shapes) > 1:
+        yield Message("using {} out of {}", key, " and ".join(shapes), hints=[Hint("choose another with {key}")])
+
+
 def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
     """Return the known properties of an output that affect a metric, but do not rule out a comparison."""
     source, provenance = sidecar.source, sidecar.provenance
@@ -88,9 +94,9 @@ def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
         "runtime": " and ".join(sorted(set(sidecar.runtime.values()))),
         **{f"version of {name}": text for name, text in provenance.versions.items() if name not in NOT_LIBRARIES},
         "CPU architecture": provenance.versions.get(ARCHITECTURE_KEY),
-        "frame rate": source.fps and f"{source.fps:.3g} fps",
-        "sample rate": source.sample_rate and f"{source.sample_rate} Hz",
-        FRAME_SIZE: source.width and f"{source.width}×{source.height}",
+        "frame rate": f"{source.fps:.3g} fps" if source.fps else None,
+        "sample rate": f"{source.sample_rate} Hz" if source.sample_rate else None,
+        FRAME_SIZE: f"{source.width}×{source.height}" if source.width else None,
     }
     return {name: str(value) for name, value in properties.items() if value}
 
@@ -119,13 +125,7 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
     mismatches: dict[str, str] = {}
     for other_set, other in others:
         left, right = _decisive_settings(first, first_set.key), _decisive_settings(other, other_set.key)
-        names = list(left | right)
-        if first.feature != other.feature:
-            names = ["feature"]
-        elif not (first.weights and other.weights):  # no metadata: only file and folder names are known
-            paths_differ = OutputPaths.for_video("", first) != OutputPaths.for_video("", other)
-            names = ["key", "model_name"] if first.model_name and other.model_name and paths_differ else ["key"]
-        for name in names:
+        for name in _select_comparable_settings(first, other, list(left | right)):
             if left.get(name) != right.get(name):
                 max_length = SHOWN_HASH_DIGITS if "weights" in name else None
                 first_value = str(left.get(name, "the default"))[:max_length]
@@ -133,6 +133,19 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
                 where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
                 mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
+
+
+def _select_comparable_settings(first: Provenance, other: Provenance, all_names: list[str]) -> list[str]:
+    """Return the names of the settings that can be compared between two outputs."""
+    if first.feature != other.feature:
+        return ["feature"]
+    if first.weights and other.weights:
+        return all_names
+    # An output has no metadata, so only its file and folder names are known.
+    paths_differ = OutputPaths.for_video("", first) != OutputPaths.for_video("", other)
+    if first.model_name and other.model_name and paths_differ:
+        return ["key", "model_name"]
+    return ["key"]
 
 
 def _decisive_settings(provenance: Provenance, key: str) -> dict[str, Any]:
@@ -155,7 +168,7 @@ def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) ->
 
 
 def find_confounders(a: SetMetadata, b: SetMetadata) -> Iterator[str]:
-    """Describe incidental differences between two sets, such as the frame rate. A metric measures these too."""
+    """Describe incidental differences between two sets, such as the frame rate. They also affect the metrics."""
     for name, counts in a.circumstances.items():
         if name in b.circumstances:
             left, right = _to_shares(counts), _to_shares(b.circumstances[name])

@@ -19,6 +19,7 @@ class TemporalConsistency(PerVideoMetric):
     bounds = (0, 1)
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
+        """Average each embedding's similarity to its predecessor and to the first embedding, across the blocks."""
         total = 0.0
         first = previous = None
         for block in blocks:

@@ -21,7 +21,7 @@ from .moments import RELATIVE_EPSILON, Moments, require_samples
 from .standards import Standard
 from .video_groups import VideoGroups, concat_samples, merge_moments
 
-# FAD∞ is fitted to this many resamples, from this size up, as in fadtk.
+# FAD∞ is fitted to NUM_DRAWS resamples of at least MIN_DRAW_SIZE embeddings, as in fadtk.
 NUM_DRAWS = 25
 MIN_DRAW_SIZE = 500
 BASELINE_VIDEOS = 200  # the reference videos that the baseline of `per_video` averages

@@ -68,7 +68,7 @@ class Moments:
 
 
 class TooFewSamplesError(Exception):
-    """A metric is undefined for so few samples. The message is its requirement."""
+    """A metric is undefined for so few samples. The message says how many samples the metric needs."""
 
 
 def require_samples(minimum: int, *counts: int) -> None:

@@ -29,7 +29,7 @@ class Prdc(Metric):
         real, fake = (concat_samples(side) - self.context.reference_moments.mean for side in (reference, generated))
         require_samples(NEAREST_K + 1, len(real), len(fake))
         real_radii, fake_radii = _squared_radii(real), _squared_radii(fake)
-        num_balls = np.zeros(len(fake))  # of real samples, around each generated one
+        num_balls = np.zeros(len(fake))  # for each generated sample, how many real samples' balls contain it
         recalled = covered = 0
         for rows in block_slices(real):
             distances = squared_distances(real[rows], fake)

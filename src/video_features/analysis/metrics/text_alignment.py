@@ -75,7 +75,10 @@ class ClipScore(ClapScore):
 
 
 def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutput, str]:
-    """Return the text of each output. One name may serve several videos, as for seeds; the most specific one counts."""
+    """Return the text of each output, given the texts by video name.
+
+    A name may match several videos, such as one video per seed. If several names match a video, the most specific wins.
+    """
     matches = index.match_all(name for name, text in texts.items() if text.strip())
 
     def get_specificity(name: str) -> tuple[bool, bool, int, int]:
@@ -91,20 +94,25 @@ def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutpu
 def read_texts(file: str) -> dict[str, str]:
     """Read {video: text} from CSV, JSON or JSON Lines. Raises SettingsError if the file is malformed."""
     content = read_text_file(file, file)
+    # A JSON object maps videos to texts, unless it has a text column: then it is a single row of JSON Lines.
     with suppress(ValueError, RecursionError, AttributeError):
         mapping = json.loads(content)
         if all(isinstance(text, str) for text in mapping.values()) and not mapping.keys() & set(TEXT_COLUMNS):
             return mapping
-    texts: dict[str, str] = {}
     try:
-        for row in read_text_rows(io.StringIO(content), is_name=lambda text: False):
-            cells = {name.strip().lower(): cell for name, cell in row.cells.items()}
-            video = next((cells[name] for name in VIDEO_COLUMNS if name in cells), None)
-            text = next((cells[name] for name in TEXT_COLUMNS if name in cells), None)
-            if video is None or not isinstance(text, str):
-                raise SettingsError(f"{row.place}: found {short_repr(row.cells)}")
-            if texts.setdefault(cell_text(video), text) != text:
-                raise SettingsError(f"{row.place}: {video} already has a different text")
+        return _parse_text_rows(content)
     except SettingsError as error:
         raise SettingsError(f"{file}: expected the columns video and text, with one text per video ({error})") from None
+
+
+def _parse_text_rows(content: str) -> dict[str, str]:
+    texts: dict[str, str] = {}
+    for row in read_text_rows(io.StringIO(content), is_name=lambda text: False):
+        cells = {name.strip().lower(): cell for name, cell in row.cells.items()}
+        video = next((cells[name] for name in VIDEO_COLUMNS if name in cells), None)
+        text = next((cells[name] for name in TEXT_COLUMNS if name in cells), None)
+        if video is None or not isinstance(text, str):
+            raise SettingsError(f"{row.place}: found {short_repr(row.cells)}")
+        if texts.setdefault(cell_text(video), text) != text:
+            raise SettingsError(f"{row.place}: {video} already has a different text")
     return texts

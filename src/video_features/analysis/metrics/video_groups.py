@@ -3,7 +3,7 @@
     videos, shuffled    f c a h b e g d …
     group               0 1 2 3 4 5 6 7 … 15 0 1 …
 
-A metric uses all groups. Its confidence interval uses halves of them, so nothing is read twice for it.
+A metric uses all groups. Its confidence interval uses half of the groups at a time, so no video is read twice.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ def count_sampled(groups: VideoGroups) -> int:
 def read_groups(
     feature_set: FeatureSet, key: str, sample_size: int, scorers: Sequence[VideoScorer], progress: bool
 ) -> list[VideoGroup]:
-    """Read a set. The groups and the sample depend on the video names only, not on file order or format."""
+    """Read a set into groups, which collect moments, per-video scores and a random sample of the embeddings.
+
+    The groups and the sample depend on the video names only, not on file order or format.
+    """
     names = feature_set.unique_names
     shuffled = sorted(feature_set.videos, key=lambda video: short_hash(names[video]))
     ranks = {video: rank for rank, video in enumerate(shuffled)}
@@ -79,7 +82,7 @@ def read_groups(
     ]
     for video in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
         group = groups[ranks[video] % NUM_GROUPS]
-        start = starts[ranks[video]]  # of the block, among the embeddings of all shuffled videos
+        start = starts[ranks[video]]  # the block's first index among the embeddings of all shuffled videos
         features = video.load()
         for block in video.iter_vectors(key, features):
             group.add(block)

@@ -33,7 +33,7 @@ HEADING_HEIGHT = LINE_HEIGHT + MARGIN // 2
 
 
 def check_contact_sheet_path(location: str | PathLike[str]) -> None:
-    """Raise SettingsError if the suffix is not that of a supported image format."""
+    """Raise SettingsError unless the suffix names a supported image format."""
     _get_image_format(location)
 
 

@@ -122,7 +122,9 @@ class FeatureItem:
             fps = settings.get("extraction_fps")
             end = min(end, start + 1 / fps) if fps else start
         middle = (start + end) / 2
-        return middle if middle < self.video.seconds else (start + self.video.limit_end(start, end)) / 2
+        if middle < self.video.seconds:
+            return middle
+        return (start + self.video.limit_end(start, end)) / 2  # the last step may extend beyond the video
 
     def unload(self) -> None:
         """Drop the cached features, which stay in memory if their format cannot be memory-mapped."""
@@ -144,7 +146,7 @@ class VideoItem:
 
     @property
     def key(self) -> str:
-        """What tables call the video."""
+        """The video's identifier in segment tables."""
         return self.location or self.name
 
     @property
@@ -171,7 +173,7 @@ class VideoItem:
         return max((source.duration_seconds or 0 for source in sources), default=0)
 
     def limit_end(self, start: float, end: float) -> float:
-        """Return the end of a time range within the video, beyond which its last time step may extend."""
+        """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""
         return min(end, self.seconds) if start < self.seconds else end
 
 
@@ -179,7 +181,7 @@ class FolderItems:
     """The content of an index. The separately extracted time ranges of a file are features of one video.
 
     Args:
-        is_lazy: Add only the items that `get` is asked for, with the other features of their videos.
+        is_lazy: Create the items of a video only when `get` requests one of its outputs.
 
     Attributes:
         videos: By `SavedVideo.file_key`.
@@ -217,7 +219,7 @@ class FolderItems:
 
     def _iter_chosen(self) -> Iterator[tuple[int, SavedOutput]]:
         listing = self.index.listing
-        return (item for item in enumerate(listing.outputs) if item[0] not in listing.unchosen)
+        return ((index, output) for index, output in enumerate(listing.outputs) if index not in listing.unchosen)
 
     def _add_all(self, outputs: Iterable[SavedOutput]) -> None:
         for output in outputs:
@@ -251,7 +253,7 @@ class FolderItems:
 
     def _get_space(self, output: SavedOutput) -> EmbeddingSpace:
         entry = output.entry
-        if not entry.kind_text:
+        if not entry.kind_text:  # no metadata
             return EmbeddingSpace(output.feature)
         key = entry.kind_text, entry.num_steps == 0
         if key not in self._spaces:

@@ -27,13 +27,13 @@ from ...outputs.segments import SegmentRow, SegmentTable, format_path
 log = logging.getLogger(__name__)
 
 THUMBNAIL_SIZE = 192, 144  # at most
-THUMBNAILS_PER_QUERY, MAX_THUMBNAILS = 5, 20  # each takes a seek in a video
+THUMBNAILS_PER_QUERY, MAX_THUMBNAILS = 5, 20  # each thumbnail takes a seek in a video
 NO_HITS = "No hits."
 
 if TYPE_CHECKING:
 
     class Hit(SegmentRow):
-        """Tells type checkers what every hit has. At run time, it is a plain row, and equals one from a file."""
+        """Declares a hit's columns for type checkers. At run time, a hit is a plain `SegmentRow`."""
 
         start_seconds: float
         end_seconds: float

@@ -29,7 +29,7 @@ from ...storage.caches.index_cache import ChunkWriter, IndexCache
 from .folder_items import FeatureItem, FolderItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
-BLOCK_ROWS = 1024  # of several chunks that are scanned at once
+BLOCK_ROWS = 1024  # chunks are scanned together, in blocks of about this many embeddings
 CLASSES_CHUNK = -1  # the chunk with the class statistics, which is written last
 ROUNDING_ERROR = 1e-5  # of a float32 dot product of unit vectors
 MIN_STEP_SECONDS = 1e-6  # the weight of a time step without duration
@@ -105,14 +105,14 @@ class Block:
 
 
 class IndexedOutput:
-    """One output in the index cache, which it is added to if need be. Reading raises OutputError if that fails."""
+    """Reads an output's chunks from the index cache. Missing chunks are computed, which may raise OutputError."""
 
     def __init__(self, item: FeatureItem, cache: IndexCache) -> None:
         self.item, self.cache = item, cache
         self.version, self.num_steps = item.version, item.num_steps
 
     def load_class_stats(self) -> dict[str, list[float]]:
-        """Return, for each predicted class: its seconds as the top prediction, its highest probability, and where."""
+        """Return {class: [seconds as the top prediction, highest probability, the step with that probability]}."""
         return json.loads(self.get_content(CLASSES_CHUNK))
 
     def iter_chunks(self) -> Iterator[Chunk]:
@@ -145,7 +145,7 @@ class IndexedOutput:
 
 
 class ListedOutput(IndexedOutput):
-    """An output of which only the index is read, unless it has a hit. Then its `item` is created."""
+    """An indexed output whose `item` is created on demand, because most outputs have no hit."""
 
     def __init__(self, items: FolderItems, position: int, cache: IndexCache) -> None:
         listed = items.index.listing.outputs[position]
@@ -161,7 +161,7 @@ class ListedOutput(IndexedOutput):
         return self._items.index.listing.outputs[self._position]
 
     def write_chunks(self, writer: ChunkWriter) -> None:
-        """Raises OutputError, or ValueError if the output has no times."""
+        """Add the output to the cache. Raises OutputError, or ValueError if the output has no times."""
         for number, content in _encode(self.output.copy().load()):
             writer.put(self.version, number, content)
 
@@ -183,7 +183,7 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
 
 
 def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, int]]) -> Block:
-    """Read chunks, given as (position in `outputs`, chunk number). Those that the cache lacks are recomputed."""
+    """Read chunks, given as (position in `outputs`, chunk number). Chunks that the cache lacks are recomputed."""
     contents = outputs[0].cache.get_many([(outputs[position].version, number) for position, number in chunks])
     complete = [
         content or outputs[position].get_content(number)
@@ -193,7 +193,7 @@ def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, in
 
 
 def iter_unit_vectors(features: Features) -> Iterator[tuple[slice, Vectors]]:
-    """Yield the normalized embeddings of the first array in chunks. Those with NaN or infinity become zero."""
+    """Yield the normalized embeddings of the first array in chunks. Vectors with NaN or infinity become zero."""
     key = next(iter(features.values))
     for start in range(0, len(features), CHUNK_ROWS):
         steps = slice(start, start + CHUNK_ROWS)
@@ -223,16 +223,17 @@ def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[
     by_label: dict[str, list[float]] = {}
     for step, prediction in enumerate(predictions):
         for rank, predicted in enumerate(prediction.classes):
-            stats = by_label.setdefault(predicted.label, [0, predicted.probability, step])
+            seconds, best_probability, best_step = by_label.get(predicted.label, [0, predicted.probability, step])
             if rank == 0:
-                stats[0] += durations[step]
-            if predicted.probability > stats[1]:
-                stats[1:] = predicted.probability, step
+                seconds += durations[step]
+            if predicted.probability > best_probability:
+                best_probability, best_step = predicted.probability, step
+            by_label[predicted.label] = [seconds, best_probability, best_step]
     return by_label
 
 
 def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:
-    """BLAS would start threads for more than `CHUNK_ROWS` at a time, which costs more than it gains."""
+    """Multiply the residuals by a matrix, in chunks: for larger products, BLAS starts threads, which is slower."""
     residuals = rows["residual"]
     starts = range(0, len(rows), CHUNK_ROWS)
     products = [residuals[start : start + CHUNK_ROWS].astype(np.float32) @ matrix for start in starts]

@@ -22,10 +22,12 @@ from ...results.vectors import Vectors
 from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit_vectors
 
 CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
-MAX_GAP_SECONDS = 1.0  # and so are time steps that are further apart
+MAX_GAP_SECONDS = 1.0  # time steps that are further apart are in different scenes
 PEAK_SECONDS = 1.0  # a peak's level is its median score over this time, as denser sampling finds higher outliers
-MIN_DROP = 0.04  # from that level to the threshold
-DROP_RATIO = 0.125  # of the level, if that is more: images and examples score far higher than texts, and vary more
+# The threshold lies below a peak's level by MIN_DROP, or by DROP_RATIO of the level if that is more. The ratio matters
+# for image and video queries, which score far higher than texts, and vary more.
+MIN_DROP = 0.04
+DROP_RATIO = 0.125
 TIME_TOLERANCE = 1e-6
 
 Scores = npt.NDArray[np.float32]
@@ -50,7 +52,7 @@ class ScoredSteps:
     @classmethod
     def compute(cls, features: Features, direction: Vectors) -> ScoredSteps:
         scores = np.empty(len(features), np.float32)
-        to_previous = np.empty(len(features), np.float32)  # the cosine of each embedding with the one before
+        to_previous = np.empty(len(features), np.float32)  # the cosine of each embedding with its predecessor
         previous = np.zeros_like(direction)
         for steps, vectors in iter_unit_vectors(features):
             scores[steps] = np.where(vectors.any(axis=1), vectors @ direction, -np.inf)
@@ -68,25 +70,31 @@ class ScoredSteps:
 
     def iter_moments(self) -> Iterator[StepRange]:
         """Yield the range of each peak, best first. The ranges do not overlap, and touch only at cuts."""
+        scenes = np.concatenate([[0], np.cumsum(~self.joins_next)])  # the scene number of each step
+        is_free = np.ones(len(self.scores), bool)  # not yet taken by a better peak
+        for peak in self._sort_steps(self._find_peaks()):
+            if not is_free[peak]:
+                continue
+            scene_start, scene_stop = np.searchsorted(scenes, [scenes[peak], scenes[peak] + 1]).tolist()
+            free_start = peak - _count_leading(is_free[scene_start:peak][::-1])
+            free_stop = peak + _count_leading(is_free[peak:scene_stop])
+            first, last = self._extend_peak(peak, slice(free_start, free_stop))
+            follows_better_hit = first == free_start and free_start > scene_start
+            precedes_better_hit = last + 1 == free_stop and free_stop < scene_stop
+            start, end = self.starts[first], self.ends[first : last + 1].max()
+            is_free[first : last + 1] = False
+            if follows_better_hit or precedes_better_hit:  # this range is only the slope of the better hit
+                continue
+            is_free &= (self.starts > end - TIME_TOLERANCE) | (self.ends < start + TIME_TOLERANCE)
+            yield peak, start, end
+
+    def _find_peaks(self) -> Mask:
+        """Mark the steps that score at least as high as their neighbors in the same scene."""
         scores, joins_next = self.scores, self.joins_next
         is_peak = np.isfinite(scores)
         is_peak[:-1] &= ~joins_next | (scores[:-1] >= scores[1:])
         is_peak[1:] &= ~joins_next | (scores[1:] >= scores[:-1])
-        scenes = np.concatenate([[0], np.cumsum(~joins_next)])
-        is_free = np.ones(len(scores), bool)
-        for peak in self._sort_steps(is_peak):
-            if not is_free[peak]:
-                continue
-            scene_start, scene_stop = np.searchsorted(scenes, [scenes[peak], scenes[peak] + 1]).tolist()
-            lowest = peak - _count_leading(is_free[scene_start:peak][::-1])
-            stop = peak + _count_leading(is_free[peak:scene_stop])
-            first, last = self._extend_peak(peak, slice(lowest, stop))
-            touches_better_hit = (first == lowest and lowest > scene_start) or (last + 1 == stop and stop < scene_stop)
-            start, end = self.starts[first], self.ends[first : last + 1].max()
-            is_free[first : last + 1] = False
-            if not touches_better_hit:  # or else it is only that hit's slope
-                is_free &= (self.starts > end - TIME_TOLERANCE) | (self.ends < start + TIME_TOLERANCE)
-                yield peak, start, end
+        return is_peak
 
     def _extend_peak(self, peak: int, within: slice) -> tuple[int, int]:
         """Return the first and the last step of a peak's range."""

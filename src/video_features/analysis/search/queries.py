@@ -69,7 +69,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
-# These do not apply to a query image.
+# Settings that do not apply to a query image.
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *list_settings(Group.SKIPPING))
 
 MAX_QUERY_PIXELS = 50_000_000
@@ -101,7 +101,7 @@ class _ModelKey:
 
 
 def check_outputs(items: FolderItems) -> None:
-    """Warn about the outputs without metadata. Raises OutputError if there are no others."""
+    """Warn about the outputs without metadata. Raises OutputError if no output has metadata."""
     outputs = items.index.listing.outputs
     without_metadata = sum(not output.entry.kind_text for output in outputs)
     if without_metadata:
@@ -125,32 +125,43 @@ def select_transcripts(items: FolderItems) -> list[FeatureItem]:
 
 def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
     """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
-    root = items.index.root
     spaces = items.list_spaces()
     groups = [group for group in spaces if group.first.output.matches(feature)]
     if not groups:
         raise SettingsError(_explain_missing_embeddings(items.index, spaces, feature))
     fitting = groups
-    if len(groups) > 1:  # a single model reports better why it does not fit
+    if len(groups) > 1:  # with a single model, embedding the query gives a more specific error
         fitting = [group for group in groups if _can_embed(group.first, queries)]
     if len(fitting) == 1:
         items.index.warn_about_other_settings([fitting[0].first.model])
         report_reduced_outputs(fitting[0].first.output)
         return fitting[0]
-    folder = display_location(root)
-    models = list(dict.fromkeys(group.first.model for group in fitting or groups))
     if not fitting:
-        kinds = {TextQuery: "a text", ImageQuery: "an image"}
-        needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
-        advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-        raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
+        raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
+    raise _build_ambiguity_error(items.index.root, fitting)
+
+
+def _list_models(spaces: Sequence[SpaceItems]) -> list[str]:
+    return list(dict.fromkeys(space.first.model for space in spaces))
+
+
+def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query]) -> str:
+    kinds = {TextQuery: "a text", ImageQuery: "an image"}
+    needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
+    models = ", ".join(_list_models(spaces))
+    advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
+    return f"{display_location(root)}: none of its models ({models}) can embed {needs}; {advice}"
+
+
+def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems]) -> SettingsError:
+    """Return the error for a folder in which several embedding spaces fit the queries."""
+    folder = display_location(root)
+    models = _list_models(spaces)
     if len(models) > 1:
-        choices = name_choices("feature", models)
-        raise SettingsError(
-            f"{folder} has several features that fit the query", hints=[Hint("choose one with {}", choices)]
-        )
-    folders = " or ".join(display_location(split_location(group.first.output.files[0])[0]) for group in fitting)
-    raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
+        hint = Hint("choose one with {}", name_choices("feature", models))
+        return SettingsError(f"{folder} has several features that fit the query", hints=[hint])
+    folders = " or ".join(display_location(split_location(space.first.output.files[0])[0]) for space in spaces)
+    return SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
 
 @lru_cache(maxsize=256)
@@ -204,7 +215,7 @@ def check_query_vector(saved: FeatureItem, vector: Vectors) -> None:
 
 
 def load_probability_function(saved: FeatureItem) -> Callable[[float], float] | None:
-    """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
+    """Return a function from a text's cosine similarity to a match probability, or None for an uncalibrated model."""
     calibration = _text_encoder(_ModelKey.from_output(saved)).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
         return None
@@ -269,7 +280,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
 
 
 def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vectors:
-    """Use the saved embeddings if the video has some of this model, and else run the model on it."""
+    """Embed a time range of a video in the space of `saved`: from its saved embeddings, or by running the model."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
     is_array = video.is_in_memory
@@ -278,7 +289,8 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
     found = prefer_entire_videos([match for match in matches if label in match.outputs])
     if found:
         return embed_span_query((match.outputs[label].load() for match in found), start, end)
-    if matches and matches[0].sources and not is_remote(matches[0].path):  # it has only other features
+    # If the video has only features of other models, the folder still provides its full path.
+    if matches and matches[0].sources and not is_remote(matches[0].path):
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
     if not (is_array or is_remote(video.path) or source_exists(to_local_path(video.path))):
         example = escape_unprintable(PurePath(saved.output.source).name)
@@ -298,7 +310,7 @@ def _model_settings(saved: FeatureItem) -> dict[str, Any]:
 
 @lru_cache(maxsize=16)  # warn once
 def _warn_if_weights_changed(saved: FeatureItem) -> None:
-    """A model's name may now refer to a newer checkpoint than the one that computed the features."""
+    """Warn if the model's name now refers to a different checkpoint than during extraction."""
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
         return
@@ -340,7 +352,7 @@ def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) ->
 
     Args:
         image: A path, the content of a file, or a PIL image. Of an animation, the first frame is read.
-        options: Those of the searched features.
+        options: The decoding options with which the searched features were extracted.
 
     Raises:
         SettingsError: The image cannot be read.
@@ -375,7 +387,7 @@ def _read_upload(content: bytes, options: ReadOptions) -> tuple[RGB, SourceWarni
 
 
 def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
-    is_known_format = _check_header(path) is not None  # FFmpeg reads further ones, such as HEIC and EXR
+    is_known_format = _check_header(path) is not None  # FFmpeg reads more formats, such as HEIC and EXR
     try:
         with open_source(path, fps=1) as source:
             source.warnings.is_quiet = True
@@ -425,7 +437,7 @@ def _can_embed(saved: FeatureItem, queries: Sequence[Query]) -> bool:
 
 def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems], feature: str | None) -> str:
     root, folder = index.root, index.name
-    models = list(dict.fromkeys(space.first.model for space in spaces))
+    models = _list_models(spaces)
     if models:
         choices = name_choices("feature", models)
         return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])

@@ -173,9 +173,10 @@ def _parse_moment(value: object) -> MomentQuery:
     match = re.fullmatch(r"(.+)@([\d.:,hms -]+)", text, re.DOTALL)
     if match is None or os.path.lexists(text):
         return MomentQuery(display_location(text), Video(text))
-    start, end = map(try_parse_time, parse_time_pair(match[2]) or (match[2], match[2]))
+    path, times = match.groups()
+    start, end = map(try_parse_time, parse_time_pair(times) or (times, times))
     if start is None or end is None:
         raise SettingsError(f"{text}: expected a time or a range after @, such as @12, @12-15 or @1:02-1:05")
     end_seconds = float(start) + INSTANT_SECONDS if end == start else float(end)
-    video = Video(match[1], float(start), end_seconds)
-    return MomentQuery(f"{video.shown}@{match[2]}", video)
+    video = Video(path, float(start), end_seconds)
+    return MomentQuery(f"{video.shown}@{times}", video)

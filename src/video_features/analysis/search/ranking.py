@@ -1,4 +1,4 @@
-"""Rank time steps by cosine similarity to a query, and merge neighboring ones into hits.
+"""Rank time steps by cosine similarity to a query, and merge neighboring steps into hits.
 
 The ranking is exact. One pass over the 8-bit index gives each output an upper bound for its scores. An output's saved
 embeddings are read and scored only once no known hit beats that bound, so most are never read.
@@ -33,7 +33,7 @@ class SearchHit:
     start_seconds: float
     end_seconds: float
     best_seconds: float  # the frame of the best time step
-    score: float  # of that step: the cosine similarity, or the probability of the class `label` or of spoken words
+    score: float  # the best step's cosine similarity, or the probability of the class `label` or of spoken words
     label: str = ""
     sentence: str = ""  # in which the words were spoken
     embedding: Vectors | None = field(default=None, compare=False)  # of the best step, from the index
@@ -58,7 +58,7 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
 
 
 def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterator[SearchHit]:
-    """Skip each hit that overlaps an earlier one from another output of its video, such as another time range."""
+    """Skip each hit that overlaps an earlier hit from another output of its video, such as another time range."""
     listed: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
     for saved, hit in hits:
         size_bytes = saved.metadata.source.size_bytes if saved.metadata else None  # a path may have held other videos
@@ -96,7 +96,8 @@ def _iter_best_first(
         _, index, hit, further = heapq.heappop(queue)
         if hit is not None:
             yield outputs[index].item, hit
-        further = further or _iter_output_hits(outputs[index], direction, merge)
+        if further is None:
+            further = _iter_output_hits(outputs[index], direction, merge)
         hit = next(further, None)
         if hit is not None:
             heapq.heappush(queue, (-hit.score, index, hit, further))

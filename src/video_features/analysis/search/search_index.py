@@ -118,7 +118,7 @@ class SearchIndex:
     """Keeps the index of one embedding space up to date while a run writes features.
 
     Attributes:
-        snapshot: The result of the last pass. None before that, or if nothing is readable.
+        snapshot: The result of the last pass. None before the first pass, or if nothing is readable.
         progress: The completed fraction of the current pass; 1 when idle.
         changes: The number of completed passes.
     """
@@ -133,7 +133,7 @@ class SearchIndex:
         self.changes = 0
 
     def update(self, features: Sequence[FeatureItem]) -> None:
-        """Index the new ones among `features` in the background, and drop the entries that are not listed."""
+        """Bring the index in line with `features` in the background: add new outputs, and drop unlisted outputs."""
         with self._changed:
             if features != self._wanted:
                 self._wanted = features
@@ -151,9 +151,10 @@ class SearchIndex:
         return [entry for entry in entries if entry]
 
     def _index_until_current(self) -> None:
+        """Repeat indexing passes until a pass ends without `update` having changed the wanted outputs."""
         while True:
             wanted = self._wanted
-            # Deleted in the meantime, which the next rescan will detect.
+            # An output may have been deleted in the meantime, which the next rescan will detect.
             with log_and_ignore(VideoFeaturesError, log, "Indexing ended early"):
                 self._index(wanted)
             with self._changed:
@@ -168,7 +169,7 @@ class SearchIndex:
             if not self._wanted:  # closed
                 return
             if item not in self._entries:
-                # Damaged or without timestamps; its lanes report that.
+                # An output may be damaged or lack timestamps. The viewer reports this in the video's timeline.
                 with log_and_ignore((VideoFeaturesError, ValueError), log, "Not indexing an output"):
                     self._entries[item] = IndexEntry(item, self._cache)
                 self.progress = done / len(wanted)

@@ -1,6 +1,6 @@
 """Find words and phrases in transcripts, regardless of case, accents and punctuation.
 
-Both sides are folded to lowercase letters, digits, spaces, and a hyphen for any other character:
+Transcripts and queries are folded to lowercase letters, digits, spaces, and a hyphen for any other character:
 
     transcript   L'été, à São Paulo!      l-ete- a sao paulo-
     queries      "ete a SAO-PAULO"        found
@@ -50,12 +50,12 @@ PLAIN_LETTERS = str.maketrans(
         "\u2044": "/",
     }
 )
-# A match may begin or end at any of these. Korean has spaces, but attaches particles to its words.
+# A match may begin or end at any of these characters. Korean has spaces, but attaches particles to its words.
 UNSPACED = f"(?:{UNSPACED_CHARACTER.pattern}|[\uac00-\ud7af])"
 INSIDE_WORD = f"(?!{UNSPACED})[^ -]"
 # Chinese writes a full-width comma between clauses, never within a number. Arabic has separators of its own.
 PLAIN_SEPARATORS = str.maketrans({"\uff0c": ";", "\u066b": ".", "\u066c": "'"})
-# Unicode normalization turns these into plain digits, which would make 3½ into 31/2, and 10² into 102.
+# Unicode normalization turns fractions and exponents into plain digits: 3½ into 31/2, and 10² into 102.
 FRACTION_OR_EXPONENT = re.compile(r"(?<=\d)(?=[¼-¾⅐-⅞¹²³⁰⁴-⁹])")
 NUMBER_PUNCTUATION = ".,:/'"
 # The languages that write two and a half thousand as 2.500 or 2 500, and where 2,500 is a decimal.
@@ -96,6 +96,7 @@ def compile_phrase(phrase: str) -> PhrasePatterns:
 
 
 def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
+    """Build a pattern that matches a phrase letter by letter, between word boundaries, with flexible separators."""
     folded = style.fold(_fold(phrase)).replace("_", "")
     letters = re.findall("([ -]*)([^ -])", folded)  # each with the separators before it
     if not letters:
@@ -104,14 +105,17 @@ def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
     # Looking behind only after the first letter lets the regex engine skip ahead to that letter.
     pattern = first if _is_unspaced(first) else f"{re.escape(first)}(?<!{INSIDE_WORD}.)"
     for (_, before), (separators, letter) in pairwise(letters):
-        if (before + letter).isdecimal():  # 35 is not 3-5
-            pattern += "[ -]+" if separators else "_?"
-        elif set(separators) == {"-"} or _is_unspaced(before + letter):  # e-mail finds email
-            pattern += "[ -]*"
-        else:
-            pattern += "[ -]+" if separators else "-*"
-        pattern += re.escape(letter)
+        pattern += _get_gap_pattern(before, separators, letter) + re.escape(letter)
     return re.compile(pattern if _is_unspaced(last) else f"{pattern}(?!{INSIDE_WORD})")
+
+
+def _get_gap_pattern(before: str, separators: str, after: str) -> str:
+    """Return the pattern for what a transcript may have between two letters, where the query has `separators`."""
+    if (before + after).isdecimal():  # 35 is not 3-5
+        return "[ -]+" if separators else "_?"
+    if set(separators) == {"-"} or _is_unspaced(before + after):  # e-mail finds email
+        return "[ -]*"
+    return "[ -]+" if separators else "-*"
 
 
 def load_folded_text(saved: FeatureItem, cache: IndexCache) -> str:
@@ -183,7 +187,7 @@ def _fold_words(speech: Features) -> list[str]:
 
 @lru_cache(maxsize=1 << 14)
 def _fold(text: str) -> str:
-    """Fold all but the punctuation that may be part of a number, which can span words."""
+    """Fold case, accents and punctuation. Number punctuation is left to `NumberStyle`, as a number can span words."""
     text = FRACTION_OR_EXPONENT.sub(" ", text.translate(PLAIN_SEPARATORS))
     decomposed = unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", text).casefold())
     plain = unicodedata.normalize("NFC", ACCENTS.sub("", decomposed)).translate(PLAIN_LETTERS)

@@ -53,12 +53,12 @@ class TextEmbedder:
         return list(map(to_unit_length, states)) if self._stream.postprocess is normalize_embeddings else states
 
     def describe_truncation(self, texts: Sequence[str]) -> str | None:
-        """Return the warning that a call logs if texts are too long. A plug-in's encoder may not detect that."""
+        """Return the warning that a call logs if texts are too long. A plug-in's encoder may not report this."""
         return self._encode.describe_truncation(texts) if hasattr(self._encode, "describe_truncation") else None
 
 
 def save_text_embeddings(embeddings: Vectors | list[Vectors], path: PathLike, guard: WriteGuard) -> None:
-    """Save embeddings as .npy. The tokens of each text are an array of a .npz file, or else padded with zeros."""
+    """Save embeddings as .npy. Per-token features are zero-padded, or saved as one array per text in a .npz file."""
     with guard.write(path) as temporary, temporary.open("xb") as file:
         if not isinstance(embeddings, list):
             np.save(file, embeddings)
@@ -96,7 +96,7 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 
 
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
-    """Return the input of a `WriteGuard` for the checkpoints of a model."""
+    """Return a model's checkpoint files, for a `WriteGuard` to protect."""
     return LazyInputs(lambda: [extractor.vf_get_host(stream).local_weights.path for stream in extractor.streams])
 
 

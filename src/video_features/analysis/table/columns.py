@@ -47,7 +47,7 @@ class SourceColumns:
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
         source = video.source
         count = len(ranges.starts)
-        # Without a declared end, the time steps of a time range do not reveal that of the video.
+        # If only a time range was extracted, its last time step says nothing about the video's duration.
         duration = source.duration_seconds if video.saved_video.segment else video.end_seconds
         fps, duration = _to_cells(np.array([source.fps, duration], float), TIME_DECIMALS)
         width, height = (source.height, source.width) if source.transposed else (source.width, source.height)
@@ -68,7 +68,7 @@ class QualityColumns:
         if features is None:
             return {}
         lookup = find_steps(features, ranges)
-        # `quality` cannot recognize a jump cut or a dissolve, but a range usually ends there.
+        # A range often borders on a jump cut or a dissolve, which `quality` mistakes for motion: skip the edge steps.
         interior = lookup.without_edges() if ranges.steps_of is None else lookup
         cells: Cells = {}
         for name, values in features.measures.items():
@@ -111,7 +111,7 @@ class PredictionColumns:
 def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[PredictionColumns]:
     """Yield the columns of each feature with predictions. If there are several, their names start with the feature."""
     labels = [label for label, outputs in run.by_label.items() if any(output.has_predictions for output in outputs)]
-    labels = [label for label in labels if label in run.find_labels(feature)] or labels
+    labels = run.narrow_labels(labels, feature)
     features = [run.by_label[label][0].feature for label in labels]
     for label, name in zip(labels, features, strict=True):
         same_feature = [other for other in labels if run.by_label[other][0].feature == name]
@@ -239,7 +239,7 @@ def _get_current_path(index: OutputIndex, path: str) -> str:
 
 
 def _list_kept_paths(index: OutputIndex, pairs_file: str) -> list[str]:
-    """Return the paths in the keep list beside a table of pairs or, without one, of all videos."""
+    """Return the paths in the keep list beside a table of pairs. Without a keep list, all videos count as kept."""
     folder, _ = split_location(parse_location(pairs_file))
     if open_storage(folder).size(KEEP_FILE) is None:
         return [video.path for video in index.videos]

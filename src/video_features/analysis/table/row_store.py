@@ -32,9 +32,9 @@ class RowStore:
     """Call `fill` once, then read the matching rows or their summary, then `close`.
 
     Args:
-        where: The condition. The constructor raises SettingsError if it is invalid, and `fill` if it uses a
-            text column as a number.
-        hints: For columns that the table could have, how to get them.
+        where: The SQL condition. The constructor raises SettingsError if the condition is invalid. `fill` raises
+            SettingsError if the condition uses a text column as a number.
+        hints: Advice on how to add each optional column, shown if the condition names a column that is absent.
     """
 
     def __init__(self, columns: Mapping[str, type | None], where: str | None, hints: Mapping[str, str]) -> None:
@@ -95,25 +95,29 @@ class RowStore:
         return [_to_sql(cells.get(name)) for name in self._names]
 
     def _inspect(self, row: SegmentRow) -> None:
-        """Note what the cells of the latest row hold."""
+        """Record the types and missing-value markers of the latest row's cells, by column."""
         for (name, content), value in zip(self._contents.items(), self._to_sql_row(row), strict=True):
             if value is None:
                 if name in self._user_columns:
                     content.markers.add(row.written_as.get(name) or str(row.columns.get(name) or "").strip())
                 continue
-            if content.first_word:
-                continue
-            number = value
-            if isinstance(value, str):
-                number = parse_cell(value)
-                cell = f"row {self.num_rows} ({escape_unprintable(display_location(row.path))}) has {short_repr(value)}"
-                content.first_text = content.first_text or cell
-                if type(number) not in (int, float):
-                    content.first_word = cell
-            else:
-                content.has_numbers = True
-                content.has_booleans |= isinstance(value, bool)
-            content.has_large_integers |= isinstance(number, int) and abs(number) > MAX_EXACT_INTEGER
+            if not content.first_word:  # one non-numeric cell already settles the column's type
+                self._record_type(content, value, row)
+
+    def _record_type(self, content: ColumnContent, value: float | str, row: SegmentRow) -> None:
+        """Update a column's `content` with one non-empty cell of `row`."""
+        number: object = value
+        if isinstance(value, str):
+            number = parse_cell(value)
+            cell = f"row {self.num_rows} ({escape_unprintable(display_location(row.path))}) has {short_repr(value)}"
+            if not content.first_text:
+                content.first_text = cell
+            if type(number) not in (int, float):
+                content.first_word = cell
+        else:
+            content.has_numbers = True
+            content.has_booleans |= isinstance(value, bool)
+        content.has_large_integers |= isinstance(number, int) and abs(number) > MAX_EXACT_INTEGER
 
     def _select_matches(self, where: str) -> Iterator[tuple[int]]:
         """Yield the numbers of the matching rows, from 1."""
@@ -200,7 +204,10 @@ def _interpolate(lower: float, upper: float, weight: float) -> float:
 
 
 def _choose_affinity(content: ColumnContent) -> str:
-    """As REAL, `width / height` is not an integer division, and a quoted number still compares as a number."""
+    """Return a column's SQLite type.
+
+    Numbers are REAL where possible: `width / height` is then no integer division, and '2' compares as a number.
+    """
     if content.first_text:
         return ""
     return "INTEGER" if content.has_large_integers else "REAL"

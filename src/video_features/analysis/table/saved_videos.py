@@ -1,4 +1,4 @@
-"""The outputs that a table is computed from, and messages about those that are lacking."""
+"""The outputs that a table is computed from, and messages about missing outputs."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ class LoadedVideo:
 
     @cached_property
     def end_seconds(self) -> float:
-        """The declared end of the video, or that of its last time step if the header lacks it or is too short."""
+        """The video's declared duration, or the end of its last time step if the duration is unknown or too short."""
         declared = self.source.duration_seconds
-        labels = self.saved_video.outputs if declared is None else (SHOTS, QUALITY)  # the others may be slow to load
+        labels = self.saved_video.outputs if declared is None else (SHOTS, QUALITY)  # embeddings may be slow to load
         loaded = [self.get(label) for label in labels]
         last = max((float(features.end_seconds.max()) for features in loaded if features), default=0.0)
         return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last
@@ -80,6 +80,11 @@ class SavedRun:
 
     def find_labels(self, selector: str | None) -> list[str]:
         return [label for label, outputs in self.by_label.items() if outputs[0].matches(selector)]
+
+    def narrow_labels(self, labels: list[str], selector: str | None) -> list[str]:
+        """Return the labels that match `selector`, or all of `labels` if it selects a different feature."""
+        selected = self.find_labels(selector)
+        return [label for label in labels if label in selected] or labels
 
     def choose_label(self, labels: Iterable[str], purpose: str) -> str:
         """Return the only label. Raises SettingsError if there are several."""

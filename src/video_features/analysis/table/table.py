@@ -74,9 +74,9 @@ def table(
         where: An SQL condition on the columns, in SQLite's dialect. Only matching rows are kept.
         text: One or more texts. The columns `similarity`, `similarity_2` and so on have the mean cosine similarity of
             the row's embeddings to each of them.
-        feature: The feature or model that provides time steps, predictions and embeddings, if several could. Time
-            steps are by default those of `quality`.
-        duplicates: The table of pairs from `find_duplicates`. By default, the one in `folder/duplicates`.
+        feature: The feature or model that provides time steps, predictions and embeddings, if several could. By
+            default, `quality` provides the time steps.
+        duplicates: The table of pairs from `find_duplicates`. By default, the table in `folder/duplicates`.
         output: Path or URL of a file to save the rows in, in the format of its suffix.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
         video_root: The folder or URL that the paths in the file `segments` are relative to.

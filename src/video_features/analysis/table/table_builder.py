@@ -42,10 +42,10 @@ GIVEN_PREFIX = "given_"  # for a column of the user's table whose name is taken
 
 
 class TableBuilder:
-    """See `table` for the arguments.
+    """Computes the rows of a table. See `table` for the arguments.
 
     Attributes:
-        columns: The type of each column after the path and the times. It is None for those of `segments`.
+        columns: The type of each column after the path and the times. It is None for the columns of `segments`.
     """
 
     def __init__(
@@ -78,7 +78,9 @@ class TableBuilder:
             label = SHOTS
         elif per == "step":
             labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
-            label = run.choose_label([label for label in labels if label != SHOTS] or labels, "time steps")
+            if labels != [SHOTS]:  # shots serve as time steps only if nothing else is selected
+                labels = [label for label in labels if label != SHOTS]
+            label = run.choose_label(labels, "time steps")
         else:
             return None
         run.warn_if_incomplete(label, "they get no rows")
@@ -87,6 +89,7 @@ class TableBuilder:
     def _choose_groups(
         self, texts: Sequence[str], feature: str | None, pairs_file: str | None
     ) -> Iterator[ColumnGroup]:
+        """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature."""
         run = self._run
         yield SourceColumns()
         if QUALITY in run.by_label:
@@ -95,8 +98,7 @@ class TableBuilder:
             yield QualityColumns()
         yield from find_prediction_columns(run, feature)
         if labels := run.find_labels(SPEECH):
-            chosen = [label for label in labels if label in run.find_labels(feature)]
-            label = run.choose_label(chosen or labels, "transcripts")
+            label = run.choose_label(run.narrow_labels(labels, feature), "transcripts")
             if self._rows_label != label:
                 run.warn_if_incomplete(label, "their transcripts are empty")
             yield TranscriptColumn(label)
@@ -160,7 +162,7 @@ class TableBuilder:
                 yield SegmentRow(video.saved_video.path, round(start, 6), round(end, 6), cells)
 
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
-        """Add the columns to the user's rows. These keep their order, although each video is read only once."""
+        """Add the columns to the user's rows. The rows keep their order, although each video is read only once."""
         rows = [_rename_columns(row, self._user_column_names) for row in segments]
         for saved, numbers in with_progress_bar(_assign_rows(self._run.index, rows).items(), "Videos", progress):
             annotated = self._annotate(LoadedVideo(saved), [rows[number] for number in numbers])
@@ -169,7 +171,7 @@ class TableBuilder:
         return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]
 
     def _annotate(self, video: LoadedVideo, rows: Sequence[SegmentRow]) -> Iterator[SegmentRow]:
-        """Add the computed columns to rows of one video. Their times count only as far as they are within it."""
+        """Add the computed columns to rows of one video. Time beyond the end of the video is ignored."""
         last = video.end_seconds
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
@@ -190,7 +192,7 @@ def _rename_columns(row: SegmentRow, names: dict[str, str]) -> SegmentRow:
 
 
 def _rename_taken(user_columns: Sequence[str], computed: Sequence[str]) -> dict[str, str]:
-    """Return the name in the result for each column of the user's table."""
+    """Map each of the user's columns to its name in the result. A name that clashes gets `GIVEN_PREFIX`."""
     names = {name: name for name in user_columns}
     renamed = [name for name in user_columns if name.lower() in computed]
     for name in renamed:
