@@ -164,6 +164,7 @@ class AccessGuard:
         await self._select_handler(HTTPConnection(scope))(scope, receive, send_with_headers)
 
     def _select_handler(self, request: HTTPConnection) -> ASGIApp:
+        """Return the application if the request is admitted, or else a response that redirects or refuses it."""
         if request["method"] == "POST" and request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
             return PlainTextResponse("requests from other sites are refused", status_code=403)
         if self._token is None:
@@ -209,7 +210,7 @@ async def _read_body(request: Request) -> bytes:
 
 
 def _get_seconds(request: Request, name: str = "seconds", default: float | None = None) -> float:
-    """Return a query parameter as a time. Without a default, a missing one raises KeyError."""
+    """Return a query parameter as a time. Without a default, a missing parameter raises KeyError."""
     if default is not None and name not in request.query_params:
         return default
     value = float(request.query_params[name])

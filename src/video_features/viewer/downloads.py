@@ -35,7 +35,7 @@ def parse_rows(contents: FolderContents, content: bytes) -> list[SegmentRow]:
 def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
     """Return a temporary ZIP file with what `cut` writes, and the number of clips that failed.
 
-    Raises MediaError if all of them did.
+    Raises MediaError if every clip failed.
     """
     if not rows:
         raise SettingsError("there are no segments to cut")

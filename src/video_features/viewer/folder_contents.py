@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
 SHUTDOWN_SECONDS = 5
-MAX_PATH_DEPTH = 100  # ends the search for unique names, which equal locations never get
+MAX_PATH_DEPTH = 100  # limits the search for unique names, which would never end for equal locations
 
 
 class FolderContents:
@@ -57,26 +57,30 @@ class FolderContents:
         self._by_location = {video.location: video for video in items.videos.values()}
         self._keep_unchanged_features(previous.features if previous else {})
         self.features: dict[int, FeatureItem] = {item.id: item for item in items.features}
-        if self.is_complete and not (previous and previous.is_complete):
-            self.index.warn_about_missing()
         if self.is_complete:
+            if previous is None or not previous.is_complete:  # warn only for the first complete snapshot
+                self.index.warn_about_missing()
             self._add_run_log(self.index)
         if not self._by_key:
             raise OutputError(
                 f"{display_location(self.root)}: no saved features; pass the output folder of `video-features extract`"
             )
         _assign_unique_names(self._by_key.values())
+        self.videos = self._number_videos()
+
+    def _number_videos(self) -> dict[int, VideoItem]:
+        """Give each video its stable id, and return the videos by id, ordered by name."""
         videos = sorted(self._by_key.values(), key=lambda video: video.name.lower())
         video_ids = self._assign_ids("videos", (video.key for video in videos))
         for video, id in zip(videos, video_ids, strict=True):
             video.id = id
             for item in video.features:
-                item.video = video  # only once it has its id: other threads use the features of `previous`
-        self.videos = {video.id: video for video in videos}
+                item.video = video  # the id must be set first: other threads may be reading this item
+        return {video.id: video for video in videos}
 
     @cached_property
     def spaces(self) -> dict[str, list[FeatureItem]]:
-        """The searchable features by embedding space, in file order. A video has one output in each."""
+        """The searchable features by embedding space, in file order. A video has one output per space."""
         unique: dict[tuple[str, SavedVideo], FeatureItem] = {}
         for item, video in self._saved_videos.items():
             if item.is_searchable and (item.is_chosen or (item.space, video) not in unique):
@@ -108,7 +112,7 @@ class FolderContents:
         return self.features[id]
 
     def _keep_unchanged_features(self, previous: dict[int, FeatureItem]) -> None:
-        """Assign ids, and put the previous objects in the place of equal ones: the search indexes refer to them."""
+        """Assign feature ids. Unchanged outputs keep their `previous` items, which the search indexes refer to."""
         features = self._items.features
         kept = {}
         ids = self._assign_ids("features", (item.output.identity for item in features))
@@ -125,7 +129,7 @@ class FolderContents:
         self._saved_videos = {item: self.index.get_video(item.output) for item in features}
 
     def _assign_ids(self, namespace: str, keys: Iterable[Hashable]) -> Iterator[int]:
-        """Yield the id that each key had in the previous snapshot, or a new one. Repeated keys get distinct ids."""
+        """Yield the id that each key had in the previous snapshot, or a new id. Repeated keys get distinct ids."""
         ids = self._ids[namespace]
         seen: Counter[Hashable] = Counter()
         for key in keys:
@@ -180,7 +184,7 @@ class FolderWatcher:
         started = time.monotonic()
         previous = self.contents
         try:
-            # The folder is unreachable: keep the previous contents.
+            # If the folder is unreachable, keep the previous contents.
             with log_and_ignore(VideoFeaturesError, log, "Keeping the previous contents"):
                 contents = FolderContents(previous.root, previous)
                 with self._lock:
@@ -211,7 +215,7 @@ class FolderWatcher:
         for index in indexes.values():
             index.update(())
             index.wait(SHUTDOWN_SECONDS)
-        if "cache" in vars(self):  # it was opened
+        if "cache" in vars(self):  # the cached property has opened the cache
             if self.contents.is_complete:
                 self.cache.keep_only({item.version for item in self.contents.features.values()})
             self.cache.close()

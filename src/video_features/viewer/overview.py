@@ -39,7 +39,7 @@ def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, flo
 
 
 def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequence[float]) -> Iterator[SearchHit]:
-    """Yield all runs of consecutive time steps inside a rectangle of the map, including those that are not plotted."""
+    """Yield all runs of consecutive time steps inside a rectangle of the map, including unplotted steps."""
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
         boundaries = np.flatnonzero(np.diff(is_inside, prepend=False, append=False))  # entering and leaving alternate
@@ -77,14 +77,17 @@ class VideoNeighbors:
     """How a video relates to the others, by mean embedding. The field names are JSON keys."""
 
     nearest: int  # id of the most similar video
-    similarity: float  # cosine similarity to it
+    similarity: float  # cosine similarity to the most similar video
     oddness: float  # 1 − mean similarity to the nearest videos
-    folder: str = ""  # the folder of most neighbors, if it is another one; in many datasets, the folder is the label
+    folder: str = ""  # the folder of most neighbors, unless it is the video's own; a folder is often a class label
     misplaced: float = 0  # how much more similar the neighbors are than the nearest videos of the same folder
 
 
 def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, VideoNeighbors]]:
-    """Yield the id and the neighbors of each video, if there are at least two."""
+    """Yield the id and the neighbors of each video, if there are at least two videos.
+
+    A video is marked as misplaced if most of its nearest neighbors are in one other folder.
+    """
     by_video = defaultdict[int, list[IndexEntry]](list)
     for entry in entries:
         by_video[entry.video.id].append(entry)
@@ -121,7 +124,10 @@ class DuplicateSampler:
         """Return the samples, or {} after `timeout`. `refresh` recomputes them if they failed or the run changed."""
         features = contents.spaces[space]
         previous, future = self._latest.get(space, (None, None))
-        if future is None or (refresh and future.done() and (previous != features or future.exception())):
+        needs_refresh = False
+        if refresh and future is not None and future.done():
+            needs_refresh = previous != features or future.exception() is not None
+        if future is None or needs_refresh:
             future = Future()
             self._latest[space] = features, future
             threading.Thread(

@@ -41,7 +41,7 @@ LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
 
-LABEL_COLUMNS = ("label", "text")  # the first that exists is written on the bars
+LABEL_COLUMNS = ("label", "text")  # the first of these columns that a table has labels its bars
 MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 
 
@@ -142,7 +142,10 @@ class ViewerApi:
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
     def palettes(self, item: FeatureItem) -> dict[str, Palette]:
-        """Return the palettes that an embedding space shares: the map's or, until it exists, the first video's."""
+        """Return the lane palettes by array key, which all videos of an embedding space share.
+
+        The overview map's palette is used once it exists. Until then, the first displayed video sets the palettes.
+        """
         if not item.metadata:
             return {}
         palettes = self._palettes[item.space]
@@ -185,7 +188,7 @@ class LabeledRange:
     Attributes:
         details: The other columns, as text.
         color: The number of the label, which is the same in all videos.
-        layer: Overlapping ranges are stacked.
+        layer: The range's vertical position in the lane, where overlapping ranges are stacked.
     """
 
     start: float
@@ -219,7 +222,7 @@ class SegmentLane:
             log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
 
     def iter_ranges(self, contents: FolderContents, video: VideoItem, video_seconds: float) -> Iterator[LabeledRange]:
-        """Yield the rows of a video, ordered by their start."""
+        """Yield the rows of a video, ordered by their start. Each row takes the first layer that is free by then."""
         rows = self._get_rows_by_video(contents).get(video, [])
         layer_ends: list[float] = [0.0] * MAX_LAYERS
         for row in sorted(rows, key=lambda row: row.start_seconds or 0):
@@ -281,7 +284,7 @@ def _table_payload(table: SegmentLane, contents: FolderContents, video: VideoIte
 
 
 def _searchable_payload(features: Sequence[FeatureItem]) -> Iterator[JsonObject]:
-    """Number repeated titles: a model can appear twice, with different weights or layers."""
+    """Yield the id and title of each feature. Repeated titles, as for a model with other weights, are numbered."""
     seen = Counter[str]()
     for item in features:
         title = escape_unprintable(item.model_title)

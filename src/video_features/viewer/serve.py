@@ -89,7 +89,7 @@ def _listen(host: str, port: int | None) -> socket.socket:
     for candidate in ports:
         # asyncio sets TCP_NODELAY only if the protocol is explicit; without it, small responses are 40 ms late.
         listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-        if sys.platform != "win32":  # there, this option would share the port with a viewer that is running
+        if sys.platform != "win32":  # on Windows, this option would share the port with a running viewer
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             listener.bind((host, candidate))

@@ -56,44 +56,60 @@ def export_viewer(
     target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
     target.check(video_file, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
 
-    title = escape_unprintable(video.name)
-    details = {**api.video(video.id), "location": title, "folder": ""}  # do not reveal local paths
+    details = {**api.video(video.id), "location": escape_unprintable(video.name), "folder": ""}  # hide local paths
+    responses = _collect_responses(api, video, details)
+
+    for asset in assets:
+        target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
+    if details["playing"] and _write_filmstrip(video, target):
+        responses[f"strips/{video.id}.jpg"] = STRIP_FILE
+    if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
+        responses[f"media/{video.id}"] = video_file
+        details["playing"] = "original"
+    else:
+        details.update(playing="", problem="The video is not included in this export.")
+    for file in MEDIA_FILES:  # files left by an earlier export may show another video
+        if file not in responses.values():
+            target.remove_if_ours(file)
+    _write_page(target, responses)
+    return output / PAGE_FILE
+
+
+def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]) -> dict[str, Any]:
+    """Return the JSON responses that the viewer needs for one video, by URL. `details` describes the video."""
     videos = [{**video_summary(video), "folder": ""}]
     lanes = [lanes_payload(item, EXPORT_LANE_BINS) for item in video.features]
     responses: dict[str, Any] = {
-        "api/run": {"folder": title, "videos": videos, "searchable": [], "is_whole": True},
+        "api/run": {"folder": escape_unprintable(video.name), "videos": videos, "searchable": [], "is_whole": True},
         f"api/videos/{video.id}": details,
         f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }
     for item in video.features:
         if item.output.feature == SPEECH:
             responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
-        # The viewer has no similarity button for this feature.
+        # This fails for features without embeddings, for which the viewer has no similarity button.
         with log_and_ignore(VideoFeaturesError, log, "Exporting without a similarity matrix"):
             responses[f"api/features/{item.id}/similarity"] = api.similarity(item.id)
+    return responses
 
-    for asset in assets:
-        target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
-    if details["playing"]:
-        strip = None
-        with log_and_ignore(VideoFeaturesError, log, "Exporting without a filmstrip"):  # the video is unreadable
-            strip = render_filmstrip(video)
-        if strip is not None:
-            target.write_bytes(STRIP_FILE, strip)
-            responses[f"strips/{video.id}.jpg"] = STRIP_FILE
-    if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
-        responses[f"media/{video.id}"] = video_file
-        details["playing"] = "original"
-    else:
-        details.update(playing="", problem="The video is not included in this export.")
-    for file in MEDIA_FILES:  # those of an earlier export may show another video
-        if file not in responses.values():
-            target.remove_if_ours(file)
+
+def _write_page(target: GuardedFolder, responses: dict[str, Any]) -> None:
+    """Write the responses as a script, and an `index.html` that loads this script first."""
     text = json.dumps(responses).replace("<", "\\u003c")
     target.write_bytes(RESPONSES_FILE, f"{RESPONSES_PREFIX}{text};\n".encode())
     html = (STATIC / PAGE_FILE).read_text(encoding="utf-8")
     target.write_bytes(PAGE_FILE, html.replace("<script defer", f"{RESPONSES_TAG}\n    <script defer", 1).encode())
-    return output / PAGE_FILE
+
+
+def _write_filmstrip(video: VideoItem, target: GuardedFolder) -> bool:
+    """Write the video's filmstrip. Returns False if the video is unreadable."""
+    strip = None
+    with log_and_ignore(VideoFeaturesError, log, "Exporting without a filmstrip"):
+        strip = render_filmstrip(video)
+    if strip is None:
+        return False
+    target.write_bytes(STRIP_FILE, strip)
+    return True
 
 
 def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
@@ -113,7 +129,10 @@ def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy
 
 
 def _is_exported(storage: Storage, name: str) -> bool:
-    """Recognize the page and its responses by their content, and other files by being named in one of the two."""
+    """Return whether an earlier export wrote a file.
+
+    `index.html` and the responses are recognized by their content. Any other file must be referenced by one of them.
+    """
     if name == RESPONSES_FILE:
         return storage.read(name, len(RESPONSES_PREFIX)) == RESPONSES_PREFIX.encode()
     if not _is_exported(storage, RESPONSES_FILE):
@@ -136,8 +155,9 @@ def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
         raise SettingsError(
             f"{display_location(contents.root)}: no video has features yet; see `video-features status`"
         )
-    cause = (
-        Message("{output} writes one video") if matches else f"no saved features for {escape_unprintable(str(name))}"
-    )
+    if matches:
+        cause: str = Message("{output} writes one video")
+    else:
+        cause = f"no saved features for {escape_unprintable(str(name))}"
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])
     raise SettingsError(cause, hints=[Hint("pass {video}, such as {}", names, video="NAME")])

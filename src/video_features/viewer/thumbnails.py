@@ -77,7 +77,7 @@ def get_video_seconds(video: VideoItem) -> float:
             return float(end)
     ends = [0.0]
     for item in video.features:
-        # Damaged, empty or without timestamps.
+        # Skip features that are damaged, empty or without timestamps.
         with log_and_ignore((OutputError, ValueError), log, "A feature gives no duration"):
             ends.append(item.lanes.end_seconds)
     return max(ends)

@@ -41,7 +41,7 @@ def get_browser_media_type(path: Path) -> str | None:
 
     The type comes from the content, not the name: serving a video named `a.html` as HTML would run scripts in it.
     """
-    if split_member_path(str(path)) is not None:  # no file to serve, so it gets a preview
+    if split_member_path(str(path)) is not None:  # a video inside an archive cannot be served as a file
         return None
     try:
         with av.open(f"file:{path}") as container:
@@ -121,6 +121,7 @@ class PreviewTranscoder:
 
 
 def _transcode(location: str, path: Path, progress: Callable[[float], object]) -> None:
+    """Encode a video at a height of at most `PREVIEW_HEIGHT`, with mono audio. The first frame gives the size."""
     options = PLAYBACK_READ_OPTIONS
     with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
