@@ -12,7 +12,7 @@ from ..messages import Message, Setting
 
 
 class _ListedSpellings(list[str]):
-    """A list for which `in` also finds the aliases: click uses it to decide whose value the shell is completing."""
+    """An option's listed spellings. `in` also finds its aliases, so that click completes values after an alias."""
 
     def __init__(self, listed: Sequence[str], aliases: Sequence[str]) -> None:
         super().__init__(listed)
@@ -36,7 +36,7 @@ class AliasedOption(click.Option):
     def handle_parse_result(self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]) -> Any:
         try:
             return super().handle_parse_result(ctx, opts, args)
-        except click.BadParameter as error:  # it would name the listed spelling, whichever was written
+        except click.BadParameter as error:  # name the option as the user spelled it, which may be an alias
             setting = Setting(self.opts[-1].lstrip("-").replace("-", "_"))
             error.param_hint = repr(render(Message("{}", setting)))
             raise

@@ -41,7 +41,7 @@ PROGRAM = "video-features"
 
 class _Program(RootGroup):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Also accept the arguments of `main.py`, which only a clone has."""
+        """Also accept the `key=value` syntax of `main.py`, since an installed package does not include that script."""
         if reference.is_reference_syntax(args) and not ctx.resilient_parsing:
             sys.exit(reference.main(args))
         return super().parse_args(ctx, args)

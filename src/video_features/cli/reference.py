@@ -75,7 +75,7 @@ PWC_ADVICE = "I3D used PWC-Net with this syntax; for BMT, run `video-features ex
 
 
 def is_reference_syntax(words: Sequence[str]) -> bool:
-    """Return whether the arguments of `video-features` are those of `main.py`."""
+    """Return whether the arguments of `video-features` use the `key=value` syntax of `main.py`."""
     words = [word for word in words if word not in VERBOSE_FLAGS]
     if not words or not re.match(r"--|[\w.]+=", words[0]):
         return False
@@ -111,7 +111,7 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
             log.warning("%s is given more than once; %s=%s is used", key, key, value)
         values[key] = _parse_value(value)
     values = drop_empty_values(values)
-    if values.get(FEATURE_TYPE_KEY):  # before the config file is merged, which must not choose a file to run
+    if values.get(FEATURE_TYPE_KEY):  # open it before merging: a config file must not choose a model file to run
         values[FEATURE_TYPE_KEY] = open_feature(values[FEATURE_TYPE_KEY])
     file = values.pop(CONFIG_KEY, None)
     if file is None:
@@ -119,11 +119,12 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     return merge_settings(read_config_values(file, f"{CONFIG_KEY}={file}"), values, registry.names())
 
 
-def dotlist_to_request(values: Mapping[str, Any]) -> Request:
-    """Validate parsed `key=value` arguments and build the request."""
+def _get_feature_name(values: Mapping[str, Any]) -> str:
+    """Return the feature that the arguments select. Raises SettingsError unless there is exactly one feature."""
     # Config files written by this package use `feature` instead of `feature_type`.
     names = to_string_tuple(FEATURE_TYPE_KEY, values.get(FEATURE_TYPE_KEY))
-    names = names or to_string_tuple(FEATURE_KEY, values.get(FEATURE_KEY))
+    if not names:
+        names = to_string_tuple(FEATURE_KEY, values.get(FEATURE_KEY))
     if FEATURE_KEY not in values and FEATURE_TYPE_KEY not in values:
         misspelled = difflib.get_close_matches(FEATURE_TYPE_KEY, values, n=1)
         if misspelled:
@@ -131,7 +132,12 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     if len(names) != 1 or "," in names[0]:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
     given = values.get(FEATURE_TYPE_KEY)
-    name = given if isinstance(given, CustomFeature) else names[0].strip()
+    return given if isinstance(given, CustomFeature) else names[0].strip()
+
+
+def dotlist_to_request(values: Mapping[str, Any]) -> Request:
+    """Validate parsed `key=value` arguments and build the request."""
+    name = _get_feature_name(values)
     if "device_ids" in values and _has_default_flow(values):
         log.warning("I3D uses RAFT, but the versions that had device_ids used PWC-Net; for that, add flow_type=pwc")
     selection = select(name)
@@ -146,7 +152,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
 
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
-    """Return the error for `--key value`, with the arguments that give the features of that time."""
+    """Return the error for the legacy `--key value` syntax. It shows the equivalent `key=value` arguments."""
     pairs = [RENAMED_ARGUMENTS.get(pair, pair) for pair in _to_dotlist_syntax(words)]
     is_old_command = any(word.startswith(f"--{FEATURE_TYPE_KEY}") for word in words)
     hints = []
@@ -202,7 +208,7 @@ def _parse_value(text: str) -> str | None:
 
 def _to_dotlist_syntax(words: Iterable[str]) -> Iterator[str]:
     """Rewrite `--key value`, `--key=value` and `--key` as `key=value`, leaving other arguments unchanged."""
-    key = ""  # of the option whose values are being collected
+    key = ""  # the name of the option whose values are being collected
     values: list[str] = []
     for word in (*words, "--"):  # the extra word completes the last option
         if key and not word.startswith("-") and "=" not in word:

@@ -108,7 +108,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
     from tqdm.contrib.logging import logging_redirect_tqdm
 
-    from ...cutting.report import describe_clip, format_counts
+    from ...cutting.report import format_counts
     from ...runner.engines.base import Observer
     from ...runner.progress import ProgressObserver
 
@@ -120,10 +120,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
             for _, clip in outcomes:
                 clips.append(clip)
                 with progress_bar_hidden():
-                    if as_json:
-                        click.echo(dump_json({"event": "outcome", **clip.as_json()}), err=True)
-                    elif clip.status == "failed" or not quiet:
-                        click.secho(describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
+                    _print_clip(clip, as_json=as_json, quiet=quiet)
     except KeyboardInterrupt:
         left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
         text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
@@ -134,6 +131,17 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     elif not quiet:
         click.echo(_summarize(job, clips, time.monotonic() - began), err=True)
     return EXIT_FAILED if any(clip.status == "failed" for clip in clips) else EXIT_OK
+
+
+def _print_clip(clip: Clip, *, as_json: bool, quiet: bool) -> None:
+    from ...cutting.report import describe_clip
+
+    if as_json:
+        click.echo(dump_json({"event": "outcome", **clip.as_json()}), err=True)
+    elif clip.status == "failed":
+        click.secho(describe_clip(clip), fg="red", err=True)
+    elif not quiet:
+        click.secho(describe_clip(clip), err=True)
 
 
 def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:

@@ -29,7 +29,7 @@ MARGIN, GAP = 14, 10
 BEST_FRAME_WIDTH = 128
 TITLE_HEIGHT, FILM_HEIGHT, CURVE_HEIGHT, AXIS_HEIGHT = 20, 52, 52, 16
 ROW_HEIGHT = GAP + TITLE_HEIGHT + CURVE_HEIGHT
-TILE_WIDTH = 52  # about; a video's tiles fill its width
+TILE_WIDTH = 52  # approximate: the tiles are stretched to fill the video's column
 CURVE_HEADROOM = 0.12  # below the lowest score and above the highest, as a share of their difference
 
 BACKGROUND, INK, FAINT, PANEL = "#fcfbf9", "#24292f", "#656d76", "#f1eee8"

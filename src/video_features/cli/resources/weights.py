@@ -108,33 +108,48 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
         if path is None or path in seen:
             continue
         seen.add(path)
-        try:
-            digest = verify_weights(path, spec, reread=True, command=_fetch_command(name, model))
-            result = "as published" if is_digest_published(path, spec) else "no published digest to compare with"
-            click.echo(f"{name} {model}  {path}  sha256 {digest}  {result}")
-        except VideoFeaturesError as error:
+        if not _verify_and_report(name, model, spec, path):
             is_damaged = True
-            click.secho(f"{name} {model}  {render(error)}", fg="red", err=True)
     if not seen:
-        subject = f"{feature} {model_name}" if model_name else f"the listed models of {feature or 'any feature'}"
-        command = fetch_command(feature or "FEATURE", model_name)
-        hint = "" if model_name else ", or check those of another one with --model"
-        click.echo(f"no weights of {subject} are on this machine; download them with `{command}`{hint}", err=True)
+        click.echo(_explain_no_local_weights(feature, model_name), err=True)
     sys.exit(EXIT_FAILED if is_damaged or (feature and not seen) else EXIT_OK)
+
+
+def _verify_and_report(feature: str, model: str, spec: Weights, path: Path) -> bool:
+    """Verify one checkpoint, print the result, and return whether the checkpoint passed."""
+    try:
+        digest = verify_weights(path, spec, reread=True, command=_fetch_command(feature, model))
+        result = "as published" if is_digest_published(path, spec) else "no published digest to compare with"
+    except VideoFeaturesError as error:
+        click.secho(f"{feature} {model}  {render(error)}", fg="red", err=True)
+        return False
+    click.echo(f"{feature} {model}  {path}  sha256 {digest}  {result}")
+    return True
+
+
+def _explain_no_local_weights(feature: str | None, model_name: str | None) -> str:
+    if model_name:
+        subject = f"{feature} {model_name}"
+        hint = ""
+    else:
+        subject = f"the listed models of {feature or 'any feature'}"
+        hint = ", or check those of another one with --model"
+    command = fetch_command(feature or "FEATURE", model_name)
+    return f"no weights of {subject} are on this machine; download them with `{command}`{hint}"
 
 
 def _as_json(feature: str, model: str, spec: Weights) -> dict[str, Any]:
     path = find_local_weights(spec)
     details = {
         **asdict(spec, dict_factory=_with_json_keys),
-        "path": path and str(path),
+        "path": str(path) if path else None,
         "size_bytes": _size_bytes(spec, path),
     }
     return {"feature": feature, "model": model, "source": spec.source, **details}
 
 
 def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Also give the license under the key that sidecar files use."""
+    """Return the fields as a dict, with the license also under `licence`, the spelling in sidecar files."""
     details = dict(fields)
     details["licence"] = details["license"] = details["license"] or "unknown"
     return details

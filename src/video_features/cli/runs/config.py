@@ -1,7 +1,7 @@
 """Config files: `video-features config` writes a template, and `extract --config FILE` reads one.
 
 A config is split into features, paths and settings. The keys of the reference tool (v-iashin/video_features) are
-accepted too, and those that do not apply here are dropped.
+accepted too, and keys that do not apply here are dropped.
 """
 
 from __future__ import annotations
@@ -111,9 +111,9 @@ class ParsedConfig:
     def with_overrides(
         self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
     ) -> ParsedConfig:
-        """Apply command-line arguments on top of this config. Their inputs, if any, replace all of its inputs.
+        """Apply command-line arguments on top of this config. Inputs on the command line replace its inputs.
 
-        `names` are those of the run's extractors.
+        `names` are the names of the run's extractors.
         """
         list_files: tuple[str, ...] = () if list_file is None else (list_file,)
         if not paths and not list_files:
@@ -123,6 +123,7 @@ class ParsedConfig:
         if self.is_reference_syntax:
             for text in self.warnings:
                 log.warning(text)
+            # The reference tool's configs name a device. `devices` overrides it, and a missing GPU means the CPU.
             if "devices" in settings:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
@@ -148,7 +149,7 @@ class ParsedConfig:
             iter_list(file, video_root, run.source_fps, precut=precut, uses_columns=request.uses_columns)
             for file in self.list_files
         )
-        # Even of a streamed list, read one video now, to fail early if the list cannot be read.
+        # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.
         num_preloaded = 1 if run.streams_list else None
         preloaded = list(islice(videos, num_preloaded))
         if not self.paths and not run.streams_list:
@@ -157,7 +158,7 @@ class ParsedConfig:
 
 
 def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
-    """Read a config file and check its setting names. `features` defaults to those that the file names."""
+    """Read a config file and check its setting names. `features` defaults to the features that the file names."""
     where = f"{CONFIG_OPTION} {file}"
     values = read_config_values(file, where, features)
     try:
@@ -197,11 +198,7 @@ def prepend_features(args: Sequence[str]) -> list[str]:
     try:
         if recipe is not None:
             return [_join_as_argument(find_recipe(recipe).features), *args]
-        parsed = load_config_file(file or "")
-        features = parsed.features
-        recipe_in_file = parsed.settings.get("recipe")
-        if not features and recipe_in_file is not None:
-            features = list(find_recipe(recipe_in_file).features)
+        features = _read_config_features(file or "")
     except SettingsError as error:
         raise click.UsageError(render(error)) from None
     if not features:
@@ -211,8 +208,20 @@ def prepend_features(args: Sequence[str]) -> list[str]:
     return [_join_as_argument(features), *args]
 
 
+def _read_config_features(file: str) -> Sequence[str]:
+    """Return the features that a config file names, or else the features of its recipe."""
+    parsed = load_config_file(file)
+    recipe = parsed.settings.get("recipe")
+    if not parsed.features and recipe is not None:
+        return list(find_recipe(recipe).features)
+    return parsed.features
+
+
 def _join_as_argument(features: Sequence[str]) -> str:
-    """Return the features of a config file or recipe as if they had been typed, which a model file must really be."""
+    """Join the features of a config file or recipe into a FEATURE argument.
+
+    A model file is rejected: it runs code, so the user must name it on the command line.
+    """
     argument = ",".join(features)
     for name in registry.split(argument):
         check_not_a_model_file(name)
@@ -222,7 +231,7 @@ def _join_as_argument(features: Sequence[str]) -> str:
 def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
     """Split raw values into features, paths and settings, without checking setting names.
 
-    `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
+    `features` defaults to the features named in `values`. Settings of features that are not extracted are dropped.
     """
     named = _select_named(values, features)
     extracted = select_all(features) if features else named
@@ -233,11 +242,19 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
     for key in PATH_KEYS:
         paths += to_string_tuple(key, rest.pop(key, None))
     list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
+    is_reference = FEATURE_TYPE_KEY in values
+    settings, warnings = _drop_inapplicable_keys(rest, extracted, is_reference=is_reference)
+    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
+
+
+def _drop_inapplicable_keys(
+    values: Mapping[str, Any], extracted: Mapping[str, Selection], *, is_reference: bool
+) -> tuple[dict[str, Any], list[str]]:
+    """Drop empty sections and the reference tool's keys that have no effect. Return the rest, and the warnings."""
     extracted_features = [selection.feature for selection in extracted.values()]
     known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
-    is_reference = FEATURE_TYPE_KEY in values
     settings, warnings = {}, []
-    for name, value in rest.items():
+    for name, value in values.items():
         # A section is None if everything in it is commented out.
         is_empty_section = name in (*extracted, *extracted_features) and value is None
         if is_empty_section or name in IGNORED_KEYS:
@@ -247,7 +264,7 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
                 warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
         else:
             settings[name] = value
-    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
+    return settings, warnings
 
 
 def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
@@ -296,7 +313,7 @@ def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
 
 
 def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[str, Selection]:
-    """Return what the names in raw values stand for. A model from a file must also be among the given `features`."""
+    """Resolve the features and models that a config names. A model from a file must also be among `features`."""
     given = {str(feature): feature for feature in features}
     selections: dict[str, Selection] = {}
     for name in _list_feature_names(values):
@@ -314,7 +331,11 @@ def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[st
 def _keep_extracted(
     settings: Mapping[str, Any], named: Mapping[str, Selection], extracted: Mapping[str, Selection]
 ) -> dict[str, Any]:
-    """Drop the settings of the names that are not extracted. Those of a feature's only name pass to the feature."""
+    """Drop the settings of the extractors that the config names, but that this run does not extract.
+
+    There is one exception. If the run extracts the same feature under another name, and the config has only one
+    extractor of that feature, its settings are kept: `siglip.fps` becomes `hf_image.fps`.
+    """
     named_features = [selection.feature for selection in named.values()]
     extracted_features = {selection.feature for selection in extracted.values()}
     kept = {}

@@ -1,6 +1,7 @@
 """`video-features extract`. Its options are generated from the settings of the selected features and of the run.
 
-Those are declared in `settings/`. `_utils/option_names.py` gives some a shorter name: `--fps` is `extraction_fps`.
+The settings are declared in `settings/`. `_utils/option_names.py` gives some of them a shorter option: `--fps` sets
+`extraction_fps`.
 """
 
 from __future__ import annotations
@@ -83,15 +84,18 @@ class FeatureGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0].startswith("-"):
+        """Build the subcommand for the features that the first argument names."""
+        word, *rest = args
+        is_completing = ctx.resilient_parsing  # shell completion must not run a model file or ask the Hub
+        if word.startswith("-"):
             raise SettingsError(f"the feature comes first: {ctx.command_path} {self.subcommand_metavar}")
-        if not (ctx.resilient_parsing or set(registry.split(args[0])) & set(lookup.list_names())):
-            check_not_a_path(args[0])
+        if not is_completing and set(registry.split(word)).isdisjoint(lookup.list_names()):
+            check_not_a_path(word)
         try:
-            names = args[0] if ctx.resilient_parsing else open_features(args[0])  # completion runs no file
-            return args[0], _extract_command(lookup.select_all(names, use_hub=not ctx.resilient_parsing)), args[1:]
+            names = word if is_completing else open_features(word)
+            return word, _extract_command(lookup.select_all(names, use_hub=not is_completing)), rest
         except SettingsError:
-            if ctx.resilient_parsing:  # during shell completion
+            if is_completing:
                 return None, None, []
             raise
 
@@ -190,9 +194,10 @@ def _reporting_flags() -> list[click.Option]:
 
 
 def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
-    """Yield `--SETTING` and `--NAME.SETTING` for every setting. Help shows the former if all extractors share it.
+    """Yield `--SETTING` and `--NAME.SETTING` for every setting.
 
-    `features` has the feature of each extractor, by name. `--FEATURE.SETTING` is accepted too.
+    The help lists `--SETTING` if all extractors share the setting, and `--NAME.SETTING` otherwise.
+    `--FEATURE.SETTING` is accepted too. `features` maps each extractor's name to its feature.
     """
     taken = _setting_names(features.values())
     classes = {feature: registry.family(feature).Settings for feature in features.values()}
@@ -225,7 +230,12 @@ def _setting_options(
     prefix: str = "",
     hidden: bool = False,
 ) -> Iterator[click.Option]:
-    """Yield the option for a setting of `features` (none for a run setting), and a hidden one for each of its parts."""
+    """Yield the option for a field of the settings class `cls`, and a hidden option for each part, as in `weights.rgb`.
+
+    Args:
+        features: The features that have this setting. Empty for a run setting.
+        taken: The setting names that a short option name must not shadow.
+    """
     help = render(field.metadata["help"], EXTRACT)
     metavar = field.metadata["metavar"]
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
@@ -246,7 +256,7 @@ def _setting_options(
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
     names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
     yield make_option(field.name, names, aliases, help=help, hidden=hidden)
-    for part in field.metadata["parts"]:  # such as `weights.rgb`
+    for part in field.metadata["parts"]:
         part_setting = f"{field.name}.{part}"
         yield make_option(part_setting, [to_option(part_setting)], [], hidden=True)
 
@@ -265,7 +275,7 @@ def _make_option(
 
 
 def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> tuple[list[str], list[str]]:
-    """Return the spellings that help lists, and the hidden ones: `["-o", "--output"], ["--output-path"]`.
+    """Return the spellings that help lists, and the hidden aliases: `["-o", "--output"], ["--output-path"]`.
 
     `taken` holds the names of the features' settings, which take precedence over a short name.
     """
@@ -339,7 +349,7 @@ def _strip_prefixes(names: Iterable[str]) -> set[str]:
 
 @contextmanager
 def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Iterator[None]:
-    """Make an error about settings from the config file name their keys, not options that were never given."""
+    """If an error is only about settings from the config file, spell them as the file's keys, and not as options."""
     try:
         yield
     except SettingsError as error:

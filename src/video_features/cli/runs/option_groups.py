@@ -1,4 +1,4 @@
-"""Groups the options in the help of `video-features extract FEATURE`: `-h` has the common ones, `--help` all."""
+"""Groups the options in the help of `video-features extract FEATURE`: `-h` shows only the common options."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ...settings.shared import Group, list_settings
 
 COMMON_GROUP = "Common options"
 MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are specific to a family
-# {title: its options, in the order shown}. A group stands for its shared settings, except for the common ones.
+# {title: its options, in the order shown}. A `Group` stands for all of its settings that are not listed earlier.
 GROUPS: dict[str, list[str | Group]] = {
     COMMON_GROUP: [
         "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths",

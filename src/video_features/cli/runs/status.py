@@ -27,7 +27,7 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
 
     states = read_status(folder, verify=verify)
     if as_json:
-        with running_command(EXTRACT):  # whose failures these are
+        with running_command(EXTRACT):  # the hints in failure messages refer to options of `extract`
             click.echo(dump_json([state.as_json() for state in states], indent=2))
     elif states:
         click.echo(format_statuses(states, is_verified=verify, style_note=partial(click.style, fg="red")))
