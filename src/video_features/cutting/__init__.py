@@ -1,6 +1,6 @@
 """Cuts the rows of a segment table into files.
 
-job.py              `cut`: groups the rows by source, skips finished ones, and reports progress
+job.py              `cut`: groups the rows by source, skips finished clips, and reports progress
 table_input.py      the rows, and where their videos are
 clip.py             the settings, and a clip before and after it is cut
 clip_folder.py      the names of the clips; which files are ours and up to date; metadata.csv

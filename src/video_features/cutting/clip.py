@@ -38,9 +38,9 @@ class Clip:
         file: The clip. None if the row is too short or has failed.
         reason: Why there is no file, in one line that names the source.
         start_seconds: Where the clip starts in the source.
-        end_seconds: Where it ends.
+        end_seconds: Where the clip ends in the source.
         frames: The number of frames. None for audio.
-        widened_seconds: With `copy`, the time that was added before the row's first frame and after its last one.
+        widened_seconds: With `copy`, the time that was added before the row's first frame and after its last frame.
     """
 
     row: SegmentRow
@@ -64,7 +64,7 @@ class Clip:
         """Return a JSON-serializable dict, with the source's `path` in place of the row."""
         values = {item.name: getattr(self, item.name) for item in fields(self) if item.name != "row"}
         values["reason"] = render(self.reason)
-        return {"path": display_location(str(self.row.path)), **values, "file": self.file and str(self.file)}
+        return {"path": display_location(str(self.row.path)), **values, "file": str(self.file) if self.file else None}
 
 
 @dataclass(eq=False)
@@ -123,7 +123,7 @@ CutResult = tuple[ClipTask, WrittenClip | TooShort | Exception]
 
 @dataclass(frozen=True, kw_only=True)
 class CutSettings:
-    """See `cut` for the fields. Raises SettingsError if one is invalid."""
+    """The settings of `cut`, which documents the fields. Raises SettingsError if a setting is invalid."""
 
     copy: bool = False
     fps: float | None = None
@@ -152,6 +152,14 @@ class CutSettings:
             raise SettingsError(
                 Message("{preset} must be one of {}, got {}", ", ".join(PRESETS), short_repr(self.preset))
             )
+        self._check_stream_selectors()
+        if self.background is not None:
+            check_background(str(self.background))
+        if self.copy:
+            self._reject_encoding_settings()
+
+    def _check_stream_selectors(self) -> None:
+        """Convert the stream selectors to text, and validate them."""
         for name in ("audio_stream", "video_stream"):
             if getattr(self, name) is not None:
                 object.__setattr__(self, name, str(getattr(self, name)))
@@ -160,11 +168,11 @@ class CutSettings:
             raise SettingsError(
                 Message("{audio_stream} selects audio that {audio} drops", audio=False), hints=["remove one"]
             )
-        if self.background is not None:
-            check_background(str(self.background))
+
+    def _reject_encoding_settings(self) -> None:
         encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
         changed = [Setting(name) for name in encoding if getattr(self, name) != getattr(CutSettings, name)]
-        if self.copy and changed:
+        if changed:
             raise SettingsError(
                 Message("{copy} does not re-encode, so it cannot apply {}", join_messages(" or ", changed)),
                 hints=["remove one"],

@@ -103,6 +103,7 @@ class VideoClipEncoder:
         self._output.write(frame, end)
 
     def _create_formatter(self, first: Frame) -> FrameFormatter:
+        """Choose the clip's frame size and pixel format from its first frame. Warns if the size must be made even."""
         track = self.sampler.track
         pixel_aspect = Fraction(1)
         cropped_lines = 0  # at the top; an odd number swaps the fields of an interlaced frame
@@ -197,7 +198,10 @@ class _AudioWriter:
         self._first = self._position = round(start * reader.rate)
 
     def write_step(self, until: Fraction, *, partial: bool = True) -> bool:
-        """Write the next second, or with `partial` what is left of it before `until`. Return whether there was any."""
+        """Write the next second of audio, but not beyond `until`, and return whether anything was written.
+
+        Without `partial`, only a full second is written.
+        """
         raise_if_stopped()
         full = self._position + self._reader.rate
         stop = min(full, round(until * self._reader.rate))
@@ -216,6 +220,7 @@ def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader:
 def _encode_audio(
     path: Path, segment: Segment, source: MediaSource, reader: AudioReader, codec: AudioCodec
 ) -> WrittenClip:
+    """Encode the samples of a segment. If `codec` clips their peaks, start over with floating-point PCM."""
     rate = reader.rate
     suffix = ".flac" if codec == "flac" else ".wav"
     first = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
@@ -236,7 +241,7 @@ def _encode_audio(
         if position == first:
             raise empty_range_error(source, "audio", reader.track.end_seconds)
         encoder.finish()
-    if encoder.has_clipped:  # lossy codecs can exceed full scale, too
+    if encoder.has_clipped:  # audio that was decoded from a lossy codec can exceed full scale
         return _encode_audio(path, segment, source, reader, "pcm_f32le")
     return WrittenClip(path, suffix, first / rate, position / rate)
 

@@ -57,7 +57,7 @@ RESERVED_COLUMN = re.compile(r"(.*_)?file_names?|video|audio")
 # A leading dot would hide the file. Surrogates stand for bytes that are not UTF-8.
 FORBIDDEN = re.compile(r'[<>:"/\\|?*\x00-\x1f\x7f\ud800-\udfff]|^[. ]')
 WINDOWS_DEVICE = re.compile(r"^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(?=\.|$)", re.IGNORECASE)
-MAX_NAME_BYTES = 200  # of 255, to leave room for a hash and a suffix
+MAX_NAME_BYTES = 200  # file systems allow 255; this leaves room for a hash and a suffix
 HASH_DIGITS = 8
 
 
@@ -86,7 +86,7 @@ class ClipFolder:
     """A locked output folder. Use `open_clip_folder`.
 
     Attributes:
-        clips: Our unchanged clips by folded name, in the order of metadata.csv.
+        clips: The clips that `cut` wrote and nobody has changed, by case-folded name, in the order of metadata.csv.
     """
 
     def __init__(self, path: Path, guard: WriteGuard) -> None:
@@ -109,7 +109,7 @@ class ClipFolder:
         return temporary_path(self._journal.path)
 
     def check_writable(self, name: str) -> None:
-        """Raise OutputError if a file of this name exists, and is an input or not ours."""
+        """Raise OutputError if a file of this name exists, and is an input or was not written by `cut`."""
         path = self.path / name
         entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
         self._guard.check_replaceable(path, "cut", lambda: entry is not None and entry.matches(path))
@@ -118,7 +118,7 @@ class ClipFolder:
         """Move a finished clip into place, replacing our earlier clip of that name."""
         earlier = self.clips.get(entry.key)
         with signals_blocked():
-            if earlier is not None and earlier.file != entry.file:  # by its suffix or case
+            if earlier is not None and earlier.file != entry.file:  # the names differ in suffix or case
                 self.remove(earlier)
             entry = self.clips[entry.key] = self._commit(temporary, entry)
         return entry
@@ -130,7 +130,10 @@ class ClipFolder:
         del self.clips[entry.key]
 
     def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
-        """Assign clips whose source is gone to the only source with its name and size, or they would be cut twice."""
+        """Update the origin of the clips whose source has moved, so that they are not cut twice.
+
+        A source has moved if its old path is gone, and exactly one of `sources` has the same file name and size.
+        """
         addresses = defaultdict(set)
         for source in sources:
             address = canonical_location(source.address)
@@ -163,7 +166,7 @@ class ClipFolder:
         write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
 
     def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
-        """Note a file in the journal, then move it into place: after a crash, no file of ours is unlisted."""
+        """Note a file in the journal, then move it into place: in this order, a crash leaves no file unlisted."""
         with translate_write_errors(self.path / entry.file):
             fsync_path(temporary)
             self.check_writable(entry.file)
@@ -196,14 +199,8 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
     `existing` has the origin of each clip in the folder, by folded name. These clips keep their names, so the order of
     the rows does not matter. An id that the folder has for another origin is a changed row, and gets the same name.
     """
-    taken: set[str] = set()
     choices = {task: _propose_names(task) for task in tasks}
-    for task in tasks:
-        for name in choices[task]:
-            if existing.get(fold_name(name)) == task.origin and fold_name(name) not in taken:
-                task.name = name
-                taken.add(fold_name(name))
-                break
+    taken = _reuse_existing_names(choices, existing)
     for task in tasks:
         if not task.name:
             plain, hashed = choices[task]
@@ -219,13 +216,26 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
         log.warning("%s renamed, as the id is repeated or no valid file name: %r → %s", count, first.id, first.name)
 
 
+def _reuse_existing_names(choices: Mapping[ClipTask, tuple[str, str]], existing: Mapping[str, list[Any]]) -> set[str]:
+    """Name each task whose clip is already in the folder after that clip. Return the folded names that this takes."""
+    taken: set[str] = set()
+    for task, names in choices.items():
+        for name in names:
+            if existing.get(fold_name(name)) == task.origin and fold_name(name) not in taken:
+                task.name = name
+                taken.add(fold_name(name))
+                break
+    return taken
+
+
 def _propose_names(task: ClipTask) -> tuple[str, str]:
-    """Return a valid file name without a suffix, and the same with a hash for when that is taken."""
+    """Return a valid file name without a suffix, and an alternative with a hash in case the name is taken."""
     wanted = task.id or task.video.named(task.identity.name)
     plain = FORBIDDEN.sub("_", wanted)
     plain = WINDOWS_DEVICE.sub(r"\1_", plain)
     plain = plain.encode()[:MAX_NAME_BYTES].decode(errors="ignore")
-    if escape_formula(plain) != plain:  # metadata.csv cannot escape it, since `videofolder` opens the file by it
+    # A name must not look like a spreadsheet formula: if metadata.csv escaped it, `videofolder` would miss the file.
+    if escape_formula(plain) != plain:
         plain = f"_{plain}"
     key = repr((wanted, task.source_key, task.video.start_seconds, task.video.end_seconds))
     return plain, f"{plain}-{short_hash(key, HASH_DIGITS)}"
@@ -234,8 +244,8 @@ def _propose_names(task: ClipTask) -> tuple[str, str]:
 def _render_metadata(entries: Iterable[FileEntry]) -> bytes:
     """Return metadata.csv, which has a line for each table row of each clip.
 
-    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader takes the apostrophe for part of
-    a caption.
+    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader would read the escaping
+    apostrophe as part of a caption.
     """
     lines = []
     for entry in entries:

@@ -1,4 +1,4 @@
-"""Copies the clips of one source without re-encoding: one pass indexes the packets, and one distributes them."""
+"""Copies the clips of one source without re-encoding: one pass indexes the packets, and a second writes them."""
 
 from __future__ import annotations
 
@@ -110,10 +110,11 @@ class CopyingPass:
             self._active.append(self._waiting.popleft())
 
     def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
-        """Give a clip the next packet, or None after the last one, and yield its result if it has ended."""
+        """Give a clip the next packet, or None after the last packet, and yield its result if it has ended."""
         try:
-            remuxer = copy.remuxer or Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
-            copy.remuxer = remuxer
+            if copy.remuxer is None:
+                copy.remuxer = Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
+            remuxer = copy.remuxer
             if packet is not None:
                 self._write(remuxer, copy.span, packet)
                 if remuxer.missing_packets or not self._has_all_audio(copy.span):
@@ -132,7 +133,7 @@ class CopyingPass:
         if packet.stream.type != "video":
             remuxer.add_audio(packet)
             return
-        if packet.pts == span.first_pts and packet.is_keyframe:  # not if an edit list hides the file's first keyframe
+        if packet.pts == span.first_pts and packet.is_keyframe:  # with an edit list, this may not be a keyframe
             self._check_keyframe(packet)
         remuxer.add_video(packet)
 
@@ -149,7 +150,7 @@ class CopyingPass:
             return True
         if self._audio.end_seconds is None:
             return False
-        # No more audio will come once the video is well past the audio's declared end, unless that was wrong.
+        # Stop waiting once the video is well past the audio's declared end, unless the audio has outlasted that end.
         limit = self._audio.end_seconds + MARGIN_SECONDS
         return self._video_until > limit and self._audio_until <= limit
 

@@ -1,4 +1,4 @@
-"""`cut`, and the job behind it: plans a file for each row, skips finished ones, and cuts the rest source by source."""
+"""`cut`, and the job behind it: plans a file for each row, skips finished clips, and cuts the rest source by source."""
 
 from __future__ import annotations
 
@@ -90,14 +90,14 @@ def cut(
         preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
         audio: Keep the audio.
         audio_stream: The audio stream to keep: its index in ffprobe, or its language, such as "eng". By default, the
-            one that ffmpeg selects.
-        video_stream: The same for video.
+            stream that ffmpeg selects.
+        video_stream: The video stream to keep, selected like `audio_stream`.
         deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
         background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
         overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
             did not write are never replaced.
         prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, and log their names.
-            Without it, a warning counts them.
+            Without `prune`, a warning gives the number of such clips.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
         precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
@@ -198,8 +198,8 @@ class CutJob:
                     folder.move_to_end(task.name)
                 folder.save()
 
-    def _handle_unlisted(self, folder: ClipFolder) -> None:
-        """Remove or count the clips that no row names."""
+    def _iter_prunable(self, folder: ClipFolder) -> Iterator[FileEntry]:
+        """Yield the clips that belong to no row of the table, and that are not inputs of this run."""
         listed = {fold_name(task.name) for task in self._tasks}
         unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
         # A row whose source cannot be read has no name, but its clip may be the only copy left.
@@ -209,8 +209,12 @@ class CutJob:
         for entry in unlisted:
             if entry.key in ids or _describe_origin(*entry.origin) in origins:
                 continue
-            if self._guard.is_input(folder.path / entry.file):
-                continue
+            if not self._guard.is_input(folder.path / entry.file):
+                yield entry
+
+    def _handle_unlisted(self, folder: ClipFolder) -> None:
+        """Remove the clips that the table no longer has if `prune` is set, or else warn about them."""
+        for entry in self._iter_prunable(folder):
             if self._prune:
                 folder.remove(entry)
                 self.removed.append(folder.path / entry.file)
@@ -244,7 +248,13 @@ class CutJob:
         for task, entry in finished.items():
             folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
             yield from _report_file(task, "skipped", folder, entry)
-        source = Task(Video(tasks[0].video.shown), 0, "")  # what the progress bar names
+        yield from self._cut_pending(pending, tasks[0].video.shown, folder, observer)
+
+    def _cut_pending(
+        self, pending: Sequence[ClipTask], source_name: str, folder: ClipFolder, observer: Observer
+    ) -> IndexedClips:
+        """Cut and store the pending clips of one source, if there are any, and report the progress to `observer`."""
+        source = Task(Video(source_name), 0, "")  # what the progress bar names
         finished_seconds = 0.0
 
         def show_progress(seconds: float) -> None:
@@ -266,7 +276,7 @@ class CutJob:
         """Return whether legacy clips of one source have a known fault, and warn if so."""
         try:
             lost = SourceCutter(tasks, self._settings, folder.create_temporary_path, lambda _: None).find_legacy_fault()
-        except MediaError:  # they could not be cut again either
+        except MediaError:  # the source is unreadable, so the clips cannot be cut again
             return False
         if lost is not None:
             text = "%s: cutting %s again, because an older version did not keep the %s"
@@ -277,7 +287,8 @@ class CutJob:
         """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
         entry = folder.clips.get(fold_name(task.name))
         if entry is None:
-            if not self._settings.copy:  # saves the encoding; other suffixes are checked afterward
+            # Fail before encoding if the usual name is taken. Other suffixes are checked when the clip is stored.
+            if not self._settings.copy:
                 folder.check_writable(f"{task.name}.mp4")
             return None
         inputs = self._describe_inputs(task)

@@ -84,7 +84,10 @@ class SourceCutter:
                 yield task, error
 
     def find_legacy_fault(self) -> str | None:
-        """Return what legacy clips of this source have lost, or None. Raises MediaError if it is unreadable."""
+        """Name the property of this source that older releases lost when cutting it, or return None.
+
+        Raises MediaError if the source is unreadable.
+        """
         with self._open() as source:
             try:
                 video = self._select_video(source)
@@ -130,6 +133,7 @@ class SourceCutter:
         return source.frame_track(options)
 
     def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
+        """Cut all tasks by transcoding or copying, or as audio files if the source has no video."""
         try:
             video = self._select_video(source)
         except NotApplicableError as error:

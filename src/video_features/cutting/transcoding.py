@@ -19,8 +19,8 @@ from ..media.seeking.range_readers import FrameReader
 from .clip import ClipTask, CutResult
 from .clip_encoder import VideoClipEncoder
 
-MIN_SEEK_SECONDS = 5  # over a shorter gap, decoding on costs about as much as starting again at a keyframe
-MAX_OPEN_ENCODERS = 8  # each holds dozens of frames
+MIN_SEEK_SECONDS = 5  # over a shorter gap, continuing to decode costs about as much as seeking to a keyframe
+MAX_OPEN_ENCODERS = 8  # each encoder holds dozens of frames
 
 
 class TranscodingPass:
@@ -52,7 +52,7 @@ class TranscodingPass:
                 try:
                     yield from self._cut_until_gap()
                 except MediaError as error:
-                    if self._waiting and self._waiting[0] is first:
+                    if self._waiting and self._waiting[0] is first:  # decoding failed before this clip started
                         yield self._waiting.popleft(), error
                     for task in list(self._active):
                         self._active.pop(task).discard()
@@ -62,7 +62,7 @@ class TranscodingPass:
                 encoder.discard()
 
     def _cut_until_gap(self) -> Iterator[CutResult]:
-        """Decode from the next clip's start, until the clip after the open ones is far enough away to seek to."""
+        """Decode from the next clip's start, until no clip is open and the following clip is worth a seek."""
         with closing(self._reader.read_from(self._waiting[0].segment.start)) as frames:
             first = self._waiting[0]
             for frame in frames:
@@ -81,7 +81,10 @@ class TranscodingPass:
             yield from self._advance(task, None)
 
     def _is_next_near(self, first: ClipTask, seconds: Fraction) -> bool:
-        """Return whether to decode on. The reader may start long before the `first` task, where it cannot seek."""
+        """Return whether to keep decoding up to the next waiting clip, instead of seeking to it.
+
+        The last seek aimed at `first`. It may have landed long before that clip, but seeking again would not help.
+        """
         if not self._waiting:
             return False
         return self._waiting[0] is first or self._waiting[0].segment.start - seconds < MIN_SEEK_SECONDS
@@ -101,7 +104,7 @@ class TranscodingPass:
                 self.deferred.append(task)
 
     def _advance(self, task: ClipTask, frame: Frame | None) -> Iterator[CutResult]:
-        """Give a clip the next frame, or None after the last one, and yield its result if it has ended."""
+        """Give a clip the next frame, or None after the last frame, and yield its result if it has ended."""
         encoder = self._active[task]
         try:
             if frame is not None:
