@@ -78,7 +78,7 @@ class VideoClipEncoder:
         self._output.finish()
         if self._output.has_clipped_audio:
             self._source.warnings.add(
-                "the audio exceeds full scale, which a clip limits", hints=[Hint("{copy} keeps its peaks", copy=True)]
+                "the audio exceeds full scale, so it is clipped", hints=[Hint("{copy} keeps its peaks", copy=True)]
             )
         if any(self.sampler.warnings()):
             self._source.warnings.add("the video timestamps have a gap, during which a clip displays one frame")

@@ -421,7 +421,7 @@ def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]
         cause = f"all labeled time steps have the class {classes[0]!r}" if classes else "no time step has a label"
         warnings = [*label_warnings, *(text for samples in all_samples for text in samples.warnings)]
         hint = either(
-            "label a second class", Hint("make one of the unlabeled time with {background}", background="NAME")
+            "label a second class", Hint("make the unlabeled time a class with {background}", background="NAME")
         )
         raise SettingsError(cause, hints=warnings or [hint])
     return usable
@@ -481,7 +481,7 @@ def _iter_held_out_caveats(classifier: Classifier, held_out: Samples) -> Iterato
 def _iter_spelling_caveats(classes: Sequence[str]) -> Iterator[str]:
     for first, second in pairwise(sorted(classes, key=lambda label: (label.casefold(), label))):
         if first.casefold() == second.casefold():
-            yield f"{first!r} and {second!r} are two classes; if they are one, spell them alike"
+            yield f"{first!r} and {second!r} are two classes; if they mean the same, spell them alike"
 
 
 def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterator[str]:

@@ -351,9 +351,9 @@ def _find_class_folders(
             if old_folder not in (None, folder):
                 relabeled.append(video.path)
     for paths, problem in (
-        (relabeled, "moved to another class folder, and labeled by that one; `extract` updates the paths"),
+        (relabeled, "moved to another class folder, and labeled by the new folder; `extract` updates the paths"),
         (ambiguous, "moved, and now in several class folders, so not labeled"),
-        (deleted, "no longer in a class folder, but still labeled by the old one; `extract --prune` removes them"),
+        (deleted, "no longer in a class folder, but still labeled by the old folder; `extract --prune` removes them"),
     ):
         if paths:
             labels.warnings.append(f"{pluralize(len(set(paths)), 'video')}, such as {paths[0]}: {problem}")

@@ -112,7 +112,7 @@ class Duplicates:
         _, num_against = self.videos
         if num_against:
             lines.append(
-                "Either video of a pair may be an excerpt of the other; the similarity is that of the shorter one."
+                "Either video of a pair may be an excerpt of the other; the similarity refers to the shorter video."
             )
         if self.files:
             pairs, keep = map(escape_unprintable, self.files)

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     metavar="INDEX|LANGUAGE",
     help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects]",
 )
-@click.option("--video-stream", metavar="INDEX|LANGUAGE", help="The same for video.")
+@click.option("--video-stream", metavar="INDEX|LANGUAGE", help="Video stream to keep, selected like --audio-stream.")
 @click.option("--deinterlace", is_flag=True, help="Deinterlace with yadif.  [default: keep the fields and their order]")
 @click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
 @click.option("--crf", type=float, metavar="CRF", help="Quality of x264, from 0 (lossless) to 51.  [default: 18]")

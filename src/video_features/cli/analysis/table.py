@@ -37,7 +37,7 @@ MAX_TEXT_LENGTH = 30
     help="Write the rows to a file or URL: .csv, .json, .parquet, .edl or .otio.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
-@click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several could be.")
+@click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several fit.")
 @click.option("--duplicates", metavar="FILE", help="A table of pairs.  [default: the one in FOLDER/duplicates]")
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate, if --segments has frame numbers.")
@@ -97,7 +97,7 @@ def _describe(summary: dict[str, Any]) -> Iterator[str]:
     elif "file" not in summary:
         yield ""
         yield from _describe_columns(summary["columns"])
-        yield from (f"{name} is that to {text!r}" for name, text in summary["texts"].items())
+        yield from (f"{name} is the cosine similarity to {text!r}" for name, text in summary["texts"].items())
         yield '\nFilter with --where "CONDITION", and write the rows with -o FILE.csv.'
 
 

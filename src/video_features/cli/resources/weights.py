@@ -133,7 +133,7 @@ def _explain_no_local_weights(feature: str | None, model_name: str | None) -> st
         hint = ""
     else:
         subject = f"the listed models of {feature or 'any feature'}"
-        hint = ", or check those of another one with --model"
+        hint = ", or check another model's weights with --model"
     command = fetch_command(feature or "FEATURE", model_name)
     return f"no weights of {subject} are on this machine; download them with `{command}`{hint}"
 
