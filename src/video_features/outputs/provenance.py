@@ -9,7 +9,7 @@ import importlib.metadata
 import json
 import os
 import platform
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
@@ -48,11 +48,8 @@ OPTIONAL_SOURCE_FIELDS = (
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
-REVISION = 6  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
+REVISION = 6  # likewise, for preprocessing, models and pooling; see `runner.legacy.corrections`
 FIRST_REVISION = 1
-PWC_WARP_REVISION = 3  # the first in which PWC-Net always aligns corners
-PYTORCH_I3D_REVISION = 4  # the first in which the names in an I3D checkpoint select its padding and epsilon
-TENCROP_TAIL_REVISION = 4  # the first in which the recipe ucfcrime-i3d-tencrop pads the last clip
 REVISION_KEY = "video_features_revision"  # among the versions
 ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
 IN_MEMORY_SOURCE = "a module in memory"
@@ -395,23 +392,6 @@ def get_recorded_settings(settings: Any) -> dict[str, Any]:
         if field.metadata["is_recorded_by_default"] or getattr(settings, field.name) != field.default
     }
     return {name: list(value) if isinstance(value, tuple) else value for name, value in recorded.items()}
-
-
-def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether FIRST_REVISION gave wrong features: TensorFlow pads differently where a stride leaves a remainder."""
-    is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
-    return is_tfhub and settings["stack_size"] % 4 != 0
-
-
-def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any]) -> bool:
-    """Whether revisions before PWC_WARP_REVISION gave wrong flow. They aligned corners only for I3D with FFmpeg."""
-    return "pwc" in stream_keys and settings.get("preprocessing") != "ffmpeg"
-
-
-def is_padded_tencrop(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether these are the settings of ucfcrime-i3d-tencrop, which lacked `tail` before TENCROP_TAIL_REVISION."""
-    recipe = {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
-    return feature == "i3d_resnet50" and all(settings.get(name) == value for name, value in recipe.items())
 
 
 def get_revision(versions: Mapping[str, str]) -> int:

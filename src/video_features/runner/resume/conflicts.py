@@ -12,17 +12,11 @@ from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, Setting, either, join_messages
-from ...outputs.provenance import (
-    PYTORCH_I3D_REVISION,
-    TENCROP_TAIL_REVISION,
-    OutputMetadata,
-    Provenance,
-    SourceMetadata,
-    is_padded_tencrop,
-)
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
+from ..legacy import align_legacy_settings
 
 MAX_NAMED_SETTINGS = 3
 OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)
@@ -116,12 +110,7 @@ def describe_settings_conflict(
     stored: OutputMetadata, provenance: Provenance, source: SourceMetadata, *, overwrite: bool = False
 ) -> str | None:
     """Return an error message if an output has other settings or weights than a run."""
-    old, new = stored.provenance.get_compared_settings(), provenance.get_compared_settings()
-    if provenance.feature == "i3d" and stored.provenance.revision < PYTORCH_I3D_REVISION:
-        new.pop("configuration", None)  # marks an explicit default epsilon, which made no difference then
-    is_corrected = stored.provenance.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(provenance.feature, new)
-    if is_corrected and not overwrite:  # which gives all outputs the same settings again
-        old["tail"] = new["tail"]
+    old, new = align_legacy_settings(stored.provenance, provenance, overwrite=overwrite)
     if source.fps is not None:  # set only for stills: a video file has its own frame rate
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):

@@ -5,7 +5,6 @@ The catalog has their metadata, so they cost one `stat` per file. Any doubt leav
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
@@ -19,9 +18,9 @@ from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Outcome
 from ...settings import RunSettings
+from ..legacy import LegacyChecker
 from .conflicts import describe_settings_conflict
 from .known_videos import KnownVideos, describes_task
-from .legacy_defects import has_legacy_reading, list_missing_corrections
 
 ALREADY_EXTRACTED = "already extracted"
 
@@ -59,6 +58,7 @@ class UnchangedOutputs:
         run: RunSettings,
         known: KnownVideos | None,
         provenance: Mapping[str, Provenance],
+        legacy: LegacyChecker,
     ) -> None:
         self._extractors = extractors
         self._known = known
@@ -66,7 +66,7 @@ class UnchangedOutputs:
         self._rules = {one.name: FinishedOutputCheck(provenance[one.name], one.extras, run) for one in extractors}
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
-        self._legacy_kinds: dict[tuple[str, str, str], bool] = {}  # by extractor name, `kind_text` and suffix
+        self._legacy = legacy
 
     def skip(self, task: Task) -> list[Outcome] | None:
         """Return a video's outcomes if all its outputs are intact, current, and of its file as it is now."""
@@ -80,7 +80,7 @@ class UnchangedOutputs:
             entry, output = found
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
-            if self._is_legacy(entry, extractor) or _has_other_cells(entry, task):
+            if self._legacy.is_legacy(entry, extractor) or _has_other_cells(entry, task):
                 return None
             if self._known is not None:
                 self._known.add_unless_listed(entry)
@@ -96,11 +96,3 @@ class UnchangedOutputs:
             )
             outcomes.append(outcome)
         return outcomes
-
-    def _is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
-        """Return whether the run has to give an output a fingerprint, or audit it for defects."""
-        key = extractor.name, entry.kind_text, os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
-        if key not in self._legacy_kinds:
-            record = entry.to_metadata().as_json()
-            self._legacy_kinds[key] = bool(has_legacy_reading(record) or list_missing_corrections(extractor, record))
-        return self._legacy_kinds[key] or entry.sample_digest is None

@@ -53,6 +53,7 @@ from ...results import Change, Outcome
 from ...settings import RunSettings
 from ...storage.atomic_write import remove_stale_temporaries
 from ...storage.paths.locations import display_location
+from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from .bare_arrays import find_array_mismatch, find_unverifiable_setting
 from .conflicts import (
     CONFLICT_HINTS,
@@ -62,10 +63,8 @@ from .conflicts import (
     describe_source_conflict,
 )
 from .known_videos import KnownVideos
-from .legacy_defects import find_legacy_defect
 from .prune_scope import PruneScope
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
-from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
 
@@ -170,7 +169,8 @@ class UpdateDecider:
         self.known = known
         self.provenance = provenance or {extractor.name: extractor.provenance() for extractor in extractors}
         self.fingerprints = LegacyFingerprints(sink.storage)
-        self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance)
+        self.legacy = LegacyChecker(run.source_fps)
+        self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance, self.legacy)
 
     def decide(self, task: Task) -> Decision:
         return self._reuse_other_outputs(self.avoid_taken_name(self.look_up(task)))
@@ -189,7 +189,7 @@ class UpdateDecider:
                 source,
                 extractor.extras,
                 overwrite=self.run.overwrite,
-                probe=VideoProbe(task, extractor, self.run.source_fps),
+                probe=self.legacy.create_probe(task, extractor),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
                 cells=task.video.columns or {},
@@ -229,7 +229,7 @@ class UpdateDecider:
     def _choose_original(self, task: Task, extractor: Extractor, names: Iterable[str], extract: Action) -> Action:
         provenance = self.provenance[extractor.name]
         current = task.source_metadata(self.run.source_fps)
-        probe = VideoProbe(task, extractor, self.run.source_fps)
+        probe = self.legacy.create_probe(task, extractor)
         fallback = extract
         for name in names:
             try:

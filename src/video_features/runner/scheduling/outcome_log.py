@@ -10,7 +10,7 @@ from typing import Any
 from ...inputs.videos import Task
 from ...outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ...results import NOT_APPLICABLE, Outcome
-from ..resume.legacy_audit import LegacyOutputAudit
+from ..legacy import LegacyOutputAudit
 from ..resume.update_decision import UpdateDecider
 
 FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped videos
@@ -23,7 +23,7 @@ class OutcomeLog:
         self._provenance = decider.provenance
         self._run_log = run_log
         self._is_read_only = is_read_only
-        self._legacy_audit = LegacyOutputAudit(decider, run_log)
+        self._legacy_audit = LegacyOutputAudit(decider.legacy, decider.extractors, decider.provenance, run_log)
         self._pending_entries: list[dict[str, Any]] = []
         self._flushed_at = 0.0
 

@@ -67,9 +67,9 @@ def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: floa
     step_shapes = [shape[1:] for shape in stored.shapes.values()]
     frame_size = [source.get(name) for name in ("height", "width", "transposed")]
     key = json.dumps([frame_size, step_shapes, stored.record["versions"], stored.record.get("runtime"), tolerance])
-    if key not in slot.legacy_verdicts:
-        slot.legacy_verdicts[key] = _compare(video, stored, tolerance)
-    return slot.legacy_verdicts[key]
+    if key not in video.recomputed_verdicts:
+        video.recomputed_verdicts[key] = _compare(video, stored, tolerance)
+    return video.recomputed_verdicts[key]
 
 
 def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from ...errors import escape_unprintable
+from ...extraction import Extractor
 from ...inputs.videos import Task
 from ...messages import Hint, Message, to_message
-from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION
-from ...outputs.run_log import RunLog
+from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION, Provenance
+from ...outputs.run_log import LoggedOutcome, RunLog
 from ...results import Outcome
-from .legacy_defects import find_legacy_defect, has_legacy_ranges, list_missing_corrections, may_have_decoding_defect
-from .update_decision import UpdateDecider
-from .video_probe import VideoProbe
+from .checker import LegacyChecker, find_legacy_defect
+from .corrections import list_missing_corrections
+from .decoding_defects import may_have_decoding_defect
+from .time_ranges import has_legacy_ranges
 
 log = logging.getLogger(__name__)
 
@@ -21,9 +24,16 @@ log = logging.getLogger(__name__)
 class LegacyOutputAudit:
     """Checks each legacy output against its video. A `skipped` entry in the run log marks the output as audited."""
 
-    def __init__(self, decider: UpdateDecider, run_log: RunLog | None) -> None:
-        self._decider = decider
-        self._extractors = {extractor.name: extractor for extractor in decider.extractors}
+    def __init__(
+        self,
+        checker: LegacyChecker,
+        extractors: Sequence[Extractor],
+        provenance: Mapping[str, Provenance],
+        run_log: RunLog | None,
+    ) -> None:
+        self._checker = checker
+        self._provenance = provenance
+        self._extractors = {extractor.name: extractor for extractor in extractors}
         self._run_log = run_log
         self._has_warned = False
 
@@ -32,7 +42,7 @@ class LegacyOutputAudit:
         if not self.needs_audit(task, outcome):
             return outcome
         assert outcome.features is not None
-        probe = VideoProbe(task, self._extractors[outcome.extractor_name], self._decider.run.source_fps)
+        probe = self._checker.create_probe(task, self._extractors[outcome.extractor_name])
         defect = find_legacy_defect(probe, outcome.features)
         if defect is None:
             return outcome
@@ -53,13 +63,11 @@ class LegacyOutputAudit:
         if outcome.features is None:
             return False
         metadata = outcome.features.record
-        model = self._decider.provenance[outcome.extractor_name].model_name
         corrections = list_missing_corrections(self._extractors[outcome.extractor_name], metadata)
         may_have_defect = may_have_decoding_defect(task, metadata)
         if not corrections and not may_have_defect:
             return False
-        logged = self._run_log.get_latest_outcome(outcome.feature, model, task.video)
-        last_audit = logged if logged is not None and logged.status == "skipped" else None
+        last_audit = self._find_last_audit(task, outcome)
         # A release cannot have audited what it still got wrong itself.
         audited_revision = FIRST_REVISION
         if last_audit is not None and last_audit.revision is not None:
@@ -68,4 +76,14 @@ class LegacyOutputAudit:
             return True
         if not may_have_defect:
             return False
-        return last_audit is None or (last_audit.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(metadata))
+        if last_audit is None:
+            return True
+        return last_audit.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(metadata)
+
+    def _find_last_audit(self, task: Task, outcome: Outcome) -> LoggedOutcome | None:
+        assert self._run_log is not None
+        model = self._provenance[outcome.extractor_name].model_name
+        logged = self._run_log.get_latest_outcome(outcome.feature, model, task.video)
+        if logged is None or logged.status != "skipped":
+            return None
+        return logged

@@ -10,8 +10,13 @@ from ...inputs.videos import Task
 
 @dataclass(frozen=True)
 class VideoProbe:
-    """A video, with the extractor that would process it and the frame rate given for stills."""
+    """A video, with the extractor that would process it and the frame rate given for stills.
+
+    Attributes:
+        recomputed_verdicts: The cache of `differs_when_recomputed`. The videos of one run and extractor share it.
+    """
 
     task: Task
     extractor: Extractor
     source_fps: float | None
+    recomputed_verdicts: dict[str, bool]

@@ -1,0 +1,30 @@
+"""The corrections of single models that can be recognized from an output's metadata alone.
+
+They belong to `runner.legacy`, but `compare` needs them too, and cannot import that layer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+PWC_WARP_REVISION = 3  # the first revision in which PWC-Net always aligns corners
+PYTORCH_I3D_REVISION = 4  # the first revision in which the names in an I3D checkpoint select its padding and epsilon
+TENCROP_TAIL_REVISION = 4  # the first revision in which the recipe ucfcrime-i3d-tencrop pads the last clip
+
+
+def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
+    """Whether FIRST_REVISION gave wrong features: TensorFlow pads differently where a stride leaves a remainder."""
+    is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
+    return is_tfhub and settings["stack_size"] % 4 != 0
+
+
+def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any]) -> bool:
+    """Whether revisions before PWC_WARP_REVISION gave wrong flow. They aligned corners only for I3D with FFmpeg."""
+    return "pwc" in stream_keys and settings.get("preprocessing") != "ffmpeg"
+
+
+def is_padded_tencrop(feature: str, settings: Mapping[str, Any]) -> bool:
+    """Whether these are the settings of ucfcrime-i3d-tencrop, which lacked `tail` before TENCROP_TAIL_REVISION."""
+    recipe = {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
+    return feature == "i3d_resnet50" and all(settings.get(name) == value for name, value in recipe.items())

@@ -1,0 +1,108 @@
+"""The table of the corrections that have changed computed values. To add a correction, increment `REVISION`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ...extraction import Extractor
+from ...messages import Message
+from ...outputs.legacy_revisions import (
+    PWC_WARP_REVISION,
+    PYTORCH_I3D_REVISION,
+)
+from ...outputs.provenance import REVISION_KEY, get_revision
+from ...results import Features
+from .decoding_defects import had_guessed_times
+from .family_defects import (
+    dropped_last_frames,
+    had_other_task,
+    had_reference_padding,
+    had_unaligned_warp,
+    has_pytorch_i3d_checkpoint,
+    may_follow_i3d_checkpoint,
+    takes_task_from_checkpoint,
+    uses_padded_tencrop,
+)
+from .pipeline_defects import (
+    compares_pixels,
+    had_padded_crop,
+    had_wrong_sizes,
+    has_rounded_integers,
+    lacks_unit_length,
+    pools_predictions,
+    pools_unit_vectors,
+    returns_integers,
+    skipped_changed_frames,
+    took_window_for_clip,
+)
+from .recomputed_outputs import (
+    differs_when_recomputed,
+    had_guessed_layout,
+    had_wrong_conversion,
+    is_repeatable_custom_model,
+)
+from .video_probe import VideoProbe
+
+
+@dataclass(frozen=True)
+class Correction:
+    """A change of the computed values.
+
+    Attributes:
+        revision: The first `REVISION` that has the correction.
+        defect: What older releases did, for the warning.
+        applies: Whether it concerns this model with these settings. Must be fast.
+        changes: Whether it changes this output, if that depends on the video.
+        suffixes: Those of the videos that it may concern, if not all.
+    """
+
+    revision: int
+    defect: str
+    applies: Callable[[Extractor], bool]
+    changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
+    suffixes: tuple[str, ...] = ("",)
+
+
+CORRECTIONS = (
+    Correction(2, "it did not pad clips as TensorFlow does", had_reference_padding),
+    Correction(2, Message("it padded frames with black to fill {crop_size}"), had_padded_crop),
+    Correction(2, "it resized or cropped frames to other sizes than requested", had_wrong_sizes),
+    Correction(2, "it did not normalize the pooled embeddings", pools_unit_vectors, lacks_unit_length),
+    Correction(2, Message("{min_change} skipped frames with small edits"), compares_pixels, skipped_changed_frames),
+    Correction(2, "it ignored the language or task of the checkpoint", takes_task_from_checkpoint, had_other_task),
+    Correction(PWC_WARP_REVISION, "PWC-Net warped without align_corners", had_unaligned_warp),
+    Correction(
+        PYTORCH_I3D_REVISION,
+        "it ran a checkpoint of pytorch-i3d with the padding or epsilon of another implementation",
+        may_follow_i3d_checkpoint,
+        has_pytorch_i3d_checkpoint,
+    ),
+    Correction(
+        5, "it gave frames wrong times", lambda extractor: True, had_guessed_times, (".asf", ".avi", ".divx", ".wmv")
+    ),
+    Correction(
+        5, "it saved another tensor, or mixed up its axes or frames", had_guessed_layout, differs_when_recomputed
+    ),
+    Correction(5, "its conversion to OpenVINO was inexact or stale", is_repeatable_custom_model, had_wrong_conversion),
+    Correction(5, "it rounded the model's integers", returns_integers, has_rounded_integers),
+    Correction(5, "it dropped the frames after the last full clip", uses_padded_tencrop, dropped_last_frames),
+    Correction(
+        5,
+        "it read the whole file for a segment that passes its end",
+        lambda extractor: extractor.table is not None,
+        took_window_for_clip,
+    ),
+    Correction(6, "it saved the predictions of the middle input instead of their mean", pools_predictions),
+)
+
+
+def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) -> list[Correction]:
+    """Return the corrections that may change a stored output whose settings match the extractor's."""
+    if not metadata.get("weights") and REVISION_KEY not in metadata.get("versions", {}):  # another tool's output
+        return []
+    revision = get_revision(metadata.get("versions", {}))
+    newer = (correction for correction in CORRECTIONS if correction.revision > revision)
+    path = metadata.get("source", {}).get("path", "").lower()
+    return [correction for correction in newer if path.endswith(correction.suffixes) and correction.applies(extractor)]

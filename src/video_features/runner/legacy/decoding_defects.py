@@ -1,0 +1,92 @@
+"""Detects videos that an older release decoded incorrectly, from their headers and timestamps."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import islice
+from typing import Any
+
+from ...errors import MediaError, failure_reason
+from ...extraction import Extractor
+from ...extraction.stream import count_embeddings
+from ...inputs.videos import Task
+from ...media import MediaSource, ReadOptions, open_source
+from ...outputs.provenance import DECODER_VERSION
+from ...results import Features
+from ...storage.paths.locations import is_remote
+from .time_ranges import find_changed_range, has_legacy_ranges
+from .video_probe import VideoProbe
+
+MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly off
+WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
+
+MAX_FPS_RATIO = 1.25  # between stored and actual frame rates; a misread rate is off by more, such as a factor of 2
+CHECKED_FRAMES = 32  # enough to reach the first B-frames
+MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
+
+
+def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
+    """Return True if an output is worth checking. Remote videos and other tools' outputs (no `weights`) never are."""
+    return "weights" in metadata and has_legacy_reading(metadata) and not is_remote(task.video.path)
+
+
+def has_legacy_reading(metadata: Mapping[str, Any]) -> bool:
+    return metadata.get("source", {}).get("reader") != DECODER_VERSION or has_legacy_ranges(metadata)
+
+
+def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
+    """Describe what an older release got wrong, judging by the video's header and timestamps, or return None."""
+    has_legacy_decoder = metadata.get("source", {}).get("reader") != DECODER_VERSION
+    try:
+        with probe.task.open(probe.source_fps) as source:
+            if has_legacy_decoder:
+                defect = _find_header_defect(source, probe.extractor, metadata)
+                if defect:
+                    return defect
+            if has_legacy_ranges(metadata):
+                segment = find_changed_range(source, probe.extractor, metadata)
+                if segment:
+                    return f"it selected wrong frames for the range {segment.describe()}"
+            return None
+    except MediaError as error:  # the video is rejected today, for example because it is encrypted
+        path = probe.task.video.shown
+        return failure_reason(error, path).removeprefix(f"{path}: ")
+    except Exception:  # no evidence of a defect
+        return None
+
+
+def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
+    """Describe how the stored frame rate or number of embeddings contradicts the video's header, or return None."""
+    sampler = extractor.sampler(source)
+    track: Any = sampler.track
+    fps = getattr(track, "fps", None)
+    stored_fps = metadata["source"].get("fps")
+    if fps is None:  # audio
+        has_wrapped_size = (source.identity.size_bytes or 0) > MAX_WAV_BYTES  # older releases handled these
+        if track.container.format in WAV_LIKE_FORMATS and not track.container.is_local and not has_wrapped_size:
+            return "it trusted an inaccurate audio header"
+        is_length_known = track.is_length_stated
+    else:
+        has_fields = getattr(track, "fields", None) is not None
+        if stored_fps and has_fields and not 1 / MAX_FPS_RATIO < stored_fps / float(fps) < MAX_FPS_RATIO:
+            return f"it assumed {stored_fps:g} fps instead of {float(fps):g}"
+        gaps = getattr(track, "gaps", None)  # gaps yield no embeddings; None for stills, whose decoding is unchanged
+        is_length_known = bool(getattr(extractor.settings, "extraction_fps", None) and gaps and not gaps.may_exist)
+    if not is_length_known:
+        return None
+    stored = min(shape[0] for shape in metadata["shapes"].values())
+    expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
+    return f"{stored} embeddings instead of {expected}" if stored < MIN_STEP_RATIO * expected - 1 else None
+
+
+def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
+    """Decode the first frames, to see whether they get other times than FFmpeg guesses."""
+    from ...media.video.video_track import VideoFileTrack  # imports FFmpeg
+
+    if is_remote(probe.task.video.path) or "fps" not in features.record["source"]:
+        return False
+    with open_source(probe.task.video.source, identity=probe.task.identity) as source:
+        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        if not isinstance(track, VideoFileTrack):
+            return False
+        return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))

@@ -1,0 +1,92 @@
+"""The legacy rules for single model families: I3D, PWC-Net and Whisper. See `CORRECTIONS` for the defects."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ...extraction import Extractor
+from ...outputs.legacy_revisions import (
+    PYTORCH_I3D_REVISION,
+    TENCROP_TAIL_REVISION,
+    has_legacy_i3d_padding,
+    has_legacy_pwc_warp,
+    is_padded_tencrop,
+)
+from ...outputs.provenance import Provenance
+from ...results import Features
+from ...settings.feature_settings import CheckpointDefault
+from .video_probe import VideoProbe
+
+
+def align_legacy_settings(
+    stored: Provenance, current: Provenance, *, overwrite: bool
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the stored and the current settings to compare, without the differences that only a release caused."""
+    old, new = stored.get_compared_settings(), current.get_compared_settings()
+    if current.feature == "i3d" and stored.revision < PYTORCH_I3D_REVISION:
+        new.pop("configuration", None)  # marks an explicit default epsilon, which older releases ignored
+    recipe_has_changed = stored.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(current.feature, new)
+    if recipe_has_changed and not overwrite:  # `overwrite` recomputes, so that all outputs have the same settings
+        old["tail"] = new["tail"]
+    return old, new
+
+
+def had_reference_padding(extractor: Extractor) -> bool:
+    return has_legacy_i3d_padding(extractor.feature, vars(extractor.settings))
+
+
+def may_follow_i3d_checkpoint(extractor: Extractor) -> bool:
+    settings: Any = extractor.settings
+    if extractor.feature != "i3d" or not settings.weights or not hasattr(settings, "epsilon"):
+        return False
+    return isinstance(settings.epsilon, CheckpointDefault) or settings.stack_size % 4 != 0  # see `InceptionI3d`
+
+
+def has_pytorch_i3d_checkpoint(probe: VideoProbe, features: Features) -> bool:
+    from ...models.i3d import list_pytorch_i3d_streams  # other runs need not load this family
+
+    settings: Any = probe.extractor.settings
+    return bool(list_pytorch_i3d_streams(settings, probe.extractor.streams))
+
+
+def had_unaligned_warp(extractor: Extractor) -> bool:
+    return has_legacy_pwc_warp([stream.key for stream in extractor.all_streams()], vars(extractor.settings))
+
+
+def takes_task_from_checkpoint(extractor: Extractor) -> bool:
+    """Whether Whisper's language or task comes from its generation config, which older releases ignored."""
+    if extractor.feature != "speech":
+        return False
+    from ...models.speech.transcriber import Transcriber  # other runs need not load this family
+
+    transcriber = getattr(extractor.streams[0], "transcriber", None)
+    settings = vars(extractor.settings)
+    if not isinstance(transcriber, Transcriber):  # a plug-in
+        return False
+    declares_language = transcriber.language is not None and settings["language"] is None
+    return declares_language or transcriber.translate != settings["translate"]
+
+
+def had_other_task(probe: VideoProbe, features: Features) -> bool:
+    """Whether the checkpoint's own language or task (translating) gives another transcript than the stored one."""
+    transcriber = vars(probe.extractor.streams[0])["transcriber"]
+    languages = set(features.record["source"].get("languages", ()))
+    if transcriber.translate != vars(probe.extractor.settings)["translate"] and languages - {"en"}:
+        return True
+    if transcriber.language is None:
+        return False
+    return bool(languages - {transcriber.vocabulary.get_language(transcriber.language)})
+
+
+def uses_padded_tencrop(extractor: Extractor) -> bool:
+    return is_padded_tencrop(extractor.feature, vars(extractor.settings))
+
+
+def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
+    if features.record["settings"].get("tail") == "pad":
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        end = probe.extractor.sampler(source).end_seconds
+        if end is not None and source.segment is not None:
+            end = min(end, source.segment.end or end)
+    return end is None or bool(end - features.end_seconds[-1] > 0.5 / features.fps)

@@ -1,0 +1,174 @@
+"""Detects legacy defects in the steps that models share: sampling, resizing, pooling and saving.
+
+See `CORRECTIONS` for the defects.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from functools import cache
+from typing import Any
+
+import numpy as np
+
+from ...errors import MediaError
+from ...extraction import Extractor, ImageTransform, normalize_embeddings
+from ...extraction.input_choices import takes_clips
+from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
+from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
+from ...extraction.sampling.visual_sampler import VisualSampler
+from ...extraction.segments.segmentation import build_segmented_frame_filter
+from ...media import Frame, MediaSource
+from ...media.timeline.segments import make_segment
+from ...models import registry
+from ...models.base import ModelFamily
+from ...results import Features
+from ...settings import ResizeSettings, SizeSettings
+from ...settings.feature_settings import get_segmentation_settings
+from ...settings.sampling_choices import SamplingChoices
+from ...settings.shared import get_shared
+from ...storage.paths.locations import is_remote
+from .video_probe import VideoProbe
+
+# How far rounding moves the norm of a unit vector, by the setting `dtype`
+NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
+# The built-in families whose sizes `ModelFamily` could apply in older releases; the others had their own code
+LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "synchformer")
+
+
+def returns_integers(extractor: Extractor) -> bool:
+    return any(stream.vf_integer_dtypes for stream in extractor.streams)
+
+
+def has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
+    dtype = probe.extractor.settings.dtype
+    if dtype == "int8":
+        return True
+    largest_exact = 2 ** (np.finfo(dtype).nmant + 1)
+    keys = [key for stream in probe.extractor.streams for key in stream.vf_integer_dtypes]
+    return any(np.abs(features.read_float32(key)).max() >= largest_exact for key in keys)
+
+
+def had_padded_crop(extractor: Extractor) -> bool:
+    transforms = (stream.preprocess for stream in extractor.streams)
+    return any(isinstance(transform, ImageTransform) and transform.is_enlarged for transform in transforms)
+
+
+def had_wrong_sizes(extractor: Extractor) -> bool:
+    """Whether `ModelFamily` made a plug-in's crop square, or did not apply `resize` to the shorter side."""
+    settings = extractor.settings
+    transform = extractor.streams[0].preprocess
+    if not isinstance(settings, SizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
+        return False
+    is_square = transform.crop[0] == transform.crop[1]
+    if is_square and not settings.resized:
+        return False
+    if extractor.feature not in registry.names():  # earlier releases ran only installed models
+        return False
+    family: Any = registry.family(extractor.feature)
+    is_builtin = family.__module__.startswith(f"{registry.__package__}.")
+    if is_builtin and extractor.feature not in LEGACY_CLASS_FAMILIES:
+        return False
+    if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
+        return False
+    own: ImageTransform = family(settings).transform
+    if not isinstance(settings, ResizeSettings):
+        return settings.resized not in ((), own.resize)
+    return not is_square or own.longest is not None
+
+
+def pools_unit_vectors(extractor: Extractor) -> bool:
+    """Older releases normalized the mean only after `normalize_embeddings`."""
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
+    streams = (stream for stream in extractor.streams if stream.postprocess is not normalize_embeddings)
+    return takes_mean and any(stream.is_normalized for stream in streams)
+
+
+def lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
+    """False if every segment had a single embedding, or identical ones."""
+    tolerance = NORM_TOLERANCES[probe.extractor.settings.dtype]
+    for key in (stream.key for stream in probe.extractor.streams if stream.is_normalized):
+        norms = np.linalg.norm(np.asarray(features.values[key], np.float64), axis=-1)
+        if features.scales is not None:
+            norms = norms.T * features.scales[key]
+        if (np.abs(norms - 1) > tolerance).any():
+            return True
+    return False
+
+
+def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
+    """Whether more of the stored segments start at 0 than the table has now."""
+    num_stored = sum(start == 0 for start, _ in features.record["source"]["segments"])
+    if not num_stored or probe.extractor.table is None or is_remote(probe.task.video.path):
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
+
+
+def pools_predictions(extractor: Extractor) -> bool:
+    """Whether a time step's predictions are a mean. A clip model has one output for each step of `every` or `steps`."""
+    if not extractor.predicts:
+        return False
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
+    is_clip_model = takes_clips(extractor.settings, extractor.streams)
+    return takes_mean or (SamplingChoices.from_settings(extractor.settings).has_steps and not is_clip_model)
+
+
+def compares_pixels(extractor: Extractor) -> bool:
+    min_change = get_shared(extractor.settings, "min_change")
+    return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
+
+
+class _DetailDetector(ChangeFilter):
+    """Notes whether it keeps a frame that older releases, which compared only cells, skipped."""
+
+    has_found_detail = False
+
+    def has_changed(self, before: FrameSummary, after: FrameSummary) -> bool:
+        has_changed = super().has_changed(before, after)
+        if has_changed and before.cells.shape == after.cells.shape:
+            self.has_found_detail |= measure_cell_change(before.cells, after.cells) < self.min_change
+        return has_changed
+
+
+def skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
+    """Decode the video, without running the model, up to the first frame that was wrongly skipped."""
+    if is_remote(probe.task.video.path):
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        pending = deque(_create_samplers(source, probe.extractor, features.record))
+        for sampler in pending:
+            assert sampler.change_filter is not None
+            sampler.change_filter = _DetailDetector(sampler.change_filter.min_change)
+        wanted = build_keyframe_filter(pending) or build_segmented_frame_filter(pending)
+        active: list[VisualSampler] = []
+        for _, frame in source.samples({probe.extractor.track(source)}, wanted):
+            if isinstance(frame, MediaError):
+                raise frame
+            assert isinstance(frame, Frame)
+            while pending and pending[0].segment.start < frame.end_seconds:
+                active.append(pending.popleft())
+            if any(_finds_detail(sampler, frame) for sampler in active):
+                return True
+            active = [sampler for sampler in active if not sampler.is_done]
+            if not active and not pending:
+                break
+        return any(_finds_detail(sampler, None) for sampler in active)
+
+
+def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> list[Any]:
+    """Return a `VisualSampler` for each stored segment, or one for the source's time range."""
+    if "segments" not in metadata["source"]:
+        return [extractor.sampler(source)]
+    read_frame_times = cache(source.read_frame_times)
+    segments = (make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end)
+    return [extractor.segment_sampler(source, segment, read_frame_times, has_own_grid=True) for segment in segments]
+
+
+def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:
+    """Give the sampler its next frame, or None at the end of the video."""
+    sampled = sampler.finish() if frame is None else sampler.push(frame)
+    list(sampled)  # runs the change filter
+    assert isinstance(sampler.change_filter, _DetailDetector)
+    return sampler.change_filter.has_found_detail
