@@ -22,7 +22,7 @@ from support.platforms import IS_WINDOWS
 from video_features import MediaError
 from video_features.cli.main import cli
 from video_features.models import registry
-from video_features.runner.job import check_inputs_before_download
+from video_features.runner.preparing.checks import check_inputs_before_download
 from video_features.weights import connectivity, hub_download
 from video_features.weights.connectivity import check_reachable
 from video_features.weights.resolve import fetch_command

@@ -298,7 +298,7 @@ def test_bf16_support_is_checked_on_the_worker_not_the_driver(
     monkeypatch.setattr("video_features.runner.video_processor.set_num_cores", lambda count: None)
     settings = {"precision": "bf16", "device": "cpu", "output_path": tmp_path}
     job = Job(RunRequest.from_settings("trouble", {**settings, "engine": "ray"}, videos))  # the driver computes nothing
-    worker = RayWorker(job._config, 1, str(tmp_path))
+    worker = RayWorker(job.prepared.worker_config, 1, str(tmp_path))
     (tmp_path / ".video_features").mkdir(exist_ok=True)
     with pytest.raises(SettingsError, match='precision="bf16" needs a CPU with bf16 instructions'):
         worker.ready()

@@ -41,6 +41,7 @@ def run_and_report(
     Predictions go to standard output, everything else to standard error. `with_logits` prints predictions in the
     reference tool's format: one table per time step.
     """
+    from ...runner.finishing import convert_in_background
     from ...runner.job import Job
 
     began = time.monotonic()
@@ -83,7 +84,7 @@ def run_and_report(
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
     printer.flush()
-    job.convert_in_background(extracted)
+    convert_in_background(job.prepared, extracted)
     summary.finish(job.num_missing, job.num_pruned)
     if as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")

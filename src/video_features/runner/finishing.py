@@ -1,0 +1,80 @@
+"""What follows the last video of a run: pruning, the files of a recipe, and converting the models."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+
+from ..errors import (
+    VideoFeaturesError,
+    pluralize,
+)
+from ..outputs.provenance import OutputMetadata
+from ..results import Outcome
+from ..runtimes.openvino_cache import OpenVinoCache
+from .background_conversion import start_conversion
+from .benchmark_files import remove_benchmark_files, write_benchmark_files
+from .preparing.prepared_run import PreparedRun
+from .prune import remove_outputs
+from .resume.known_videos import count_missing, open_run_index
+from .resume.prune_scope import PruneScope
+from .resume.update_decision import decide_removals
+
+log = logging.getLogger(__name__)
+
+
+def prune_outputs(prepared: PreparedRun) -> int:
+    """Remove the outputs of files that are gone from the input folders, and return the number of these files."""
+    index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
+    scope = PruneScope(index, prepared.inputs.folders, prepared.run)
+    removals = decide_removals(index, scope)
+    if prepared.recipe is not None and isinstance(prepared.root, Path):
+        names = {output.name for removal in removals for output in removal.outputs}
+        remove_benchmark_files(prepared.recipe, prepared.root, names, prepared.run)
+    return len({removal.source.path for removal in remove_outputs(removals, scope, prepared.run)})
+
+
+def write_recipe_files(prepared: PreparedRun) -> None:
+    recipe = prepared.recipe
+    if recipe is None or not isinstance(prepared.root, Path):
+        return
+    count = write_benchmark_files(recipe, prepared.root, prepared.decider.provenance.values(), prepared.run)
+    if count:
+        log.info("Wrote %s of %s into %s", pluralize(count, "file"), recipe.name, prepared.root / recipe.name)
+
+
+def count_missing_videos(prepared: PreparedRun) -> int | None:
+    """Count the videos that have outputs of the run's features but are gone. Returns None if they are not counted.
+
+    Counting lists all outputs, which is too expensive for a single video, or for a list that is saved in object storage.
+    """
+    if prepared.root is None:
+        return None
+    is_local_list = isinstance(prepared.root, Path) and (prepared.inputs.total or 0) > 1
+    if not prepared.inputs.folders and not is_local_list:
+        return None
+    try:
+        index = open_run_index(prepared.run, prepared.features, trusts_folders=True)
+        return count_missing(index, prepared.features)
+    except VideoFeaturesError as error:
+        log.debug("Not counting the missing videos: %s", error)
+        return None
+
+
+def convert_in_background(prepared: PreparedRun, extracted: Mapping[str, Outcome]) -> None:
+    """After a first run that was too short to convert its models, let another process do so for the next run.
+
+    Args:
+        extracted: By extractor name, the outcome of a video that it has extracted, to serve as an example input.
+    """
+    examples = {}
+    for name, outcome in extracted.items():
+        caches = [OpenVinoCache(spec.key) for spec in prepared.first_runs.get(name, ())]
+        if outcome.features is not None and any(cache.is_awaiting_conversion for cache in caches):
+            source = OutputMetadata.from_json(outcome.features.record).source
+            if source.is_local:
+                examples[name] = source
+    if examples:
+        log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(examples))
+        start_conversion(prepared.worker_config, examples)

@@ -1,0 +1,103 @@
+"""The checks that refuse a run before it extracts anything."""
+
+from __future__ import annotations
+
+import glob
+import os
+from collections.abc import Iterable, Sequence
+
+from ...errors import (
+    MediaError,
+    SettingsError,
+)
+from ...extraction import Extractor
+from ...extraction.extractor import has_local_weights
+from ...extraction.stream import list_outputs
+from ...inputs.similar_files import FileSuggester
+from ...inputs.videos import (
+    VideoInputs,
+)
+from ...media import identify
+from ...media.sources.source_paths import source_exists
+from ...messages import Hint, Message, Setting, to_message
+from ...outputs.datasets.dataset_sink import DatasetSink
+from ...outputs.file_names import get_model_folder
+from ...outputs.provenance import Provenance, get_recorded_settings
+from ...outputs.run_log import RunLog
+from ...settings import RunSettings
+from ...storage.paths.locations import URL_PREFIX
+from ..request import Request
+
+
+def check_can_retry(run: RunSettings) -> None:
+    path = run.output_path
+    if run.retry_failed and path is not None and not RunLog(path).exists():
+        raise SettingsError(
+            Message("{retry_failed}: no outcomes are recorded in {}", path), hints=[Hint("check the {output_path}")]
+        )
+
+
+def check_needs_no_files(run: RunSettings, extractors: Sequence[Extractor]) -> None:
+    """For a run that writes no files, raise SettingsError if a setting needs an output folder."""
+    if any(extractor.extras.preview for extractor in extractors):
+        raise SettingsError(
+            Message(
+                "{preview} writes a video next to the features, so it needs an {output_path} and a format with "
+                "files per video, such as numpy"
+            )
+        )
+    for name in ("retry_failed", "prune"):
+        if getattr(run, name):
+            raise SettingsError(
+                Message("{} needs the {output_path} of the previous run, and any format but print", Setting(name))
+            )
+
+
+def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) -> None:
+    """Raise SettingsError if two models would be saved in one folder, like the checkpoints `a/best` and `b/best`."""
+    if not request.run.writes_files:
+        return
+    first_names: dict[str, str] = {}
+    for extractor in extractors:
+        folder = get_model_folder(_describe_without_weights(extractor))
+        first = first_names.setdefault(folder.casefold(), extractor.name)
+        if first != extractor.name:
+            raise SettingsError(
+                f"{first} and {extractor.name} would both be saved in {folder}",
+                hints=[Hint("extract one of them in another run, with another {output_path}")],
+            )
+
+
+def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
+    """Fail before any download if the dataset format cannot hold an extractor's outputs."""
+    # A callable shape depends on the size of the frames.
+    shapes = [
+        None if callable(stream.output_shape) else stream.output_shape for stream in list_outputs(extractor.streams)
+    ]
+    probes = [stream.vf_model_slot.probe for stream in extractor.streams]
+    if None not in shapes and any(probe is not None and not probe.has_fixed_size for probe in probes):
+        shapes = []  # the sink checks the shapes of each video
+    sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
+
+
+def _describe_without_weights(extractor: Extractor) -> Provenance:
+    return Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {})
+
+
+def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extractor]) -> None:
+    """Raise MediaError if weights have to be downloaded although all inputs are local paths that do not exist."""
+    items = [paths] if isinstance(paths, (str, os.PathLike)) else paths
+    if not isinstance(items, (list, tuple)) or not items:  # an iterator may be long
+        return
+    if not all(has_local_weights(extractor) for extractor in extractors) and all(map(_is_missing_file, items)):
+        try:
+            identify(items[0])
+        except MediaError as error:
+            raise MediaError(FileSuggester().annotate(to_message(error), str(items[0]))) from error
+
+
+def _is_missing_file(item: object) -> bool:
+    if not isinstance(item, (str, os.PathLike)):
+        return False
+    path = os.fspath(item)
+    return not (URL_PREFIX.match(path) or glob.has_magic(path) or source_exists(path))

@@ -1,0 +1,238 @@
+"""Validates a request, and creates everything that its run needs."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import takewhile
+from pathlib import Path
+
+from ..._utils.garbage_collection import garbage_collection_paused
+from ..._utils.signals import raise_on_interrupt
+from ...errors import (
+    escape_unprintable,
+)
+from ...extraction import Extractor
+from ...inputs.videos import (
+    flatten_tasks,
+)
+from ...media.video_spec import Video
+from ...messages import Hint
+from ...models.loading import (
+    warn_without_classes,
+)
+from ...outputs.base import Sink
+from ...outputs.datasets.dataset_sink import DatasetSink
+from ...outputs.run_log import RunLog
+from ...outputs.sink_factory import create_sink
+from ...runtimes.base import ModelSpec
+from ...runtimes.devices import CPU, Device
+from ...settings import RunSettings
+from ...settings.parsing import get_model_name
+from ...settings.recipes import Recipe
+from ...storage.paths.locations import Location, display_location
+from ...storage.write_guard import warn_if_named_like_a_file
+from ..benchmark_files import get_recipe_to_write
+from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_in_worker
+from ..notices import warn_about_unused_prompts
+from ..request import Request
+from ..resume.known_videos import KnownVideos
+from ..resume.update_decision import UpdateDecider, Verb
+from ..video_processor import VideoProcessor, WorkerConfig
+from .checks import (
+    check_can_retry,
+    check_distinct_folders,
+    check_fits_dataset,
+    check_inputs_before_download,
+    check_needs_no_files,
+)
+from .run_videos import RunVideos, resolve_folders
+
+log = logging.getLogger(__name__)
+
+
+class NewFolders:
+    """The output folder and its parents, as far as they did not exist before the run."""
+
+    def __init__(self, root: Location | None) -> None:
+        folders = (root, *root.parents) if isinstance(root, Path) else ()
+        self._folders = list(takewhile(lambda folder: not os.path.exists(folder), folders))  # noqa: PTH110 (Path.exists may raise)
+
+    def remove_if_empty(self) -> None:
+        for folder in self._folders:
+            with suppress(OSError):  # not empty, or never created
+                folder.rmdir()
+
+
+@dataclass(frozen=True)
+class PreparedRun:
+    """A run that has passed all checks, and whose weights are downloaded.
+
+    Attributes:
+        features: The features of the extractors, without repeats.
+        devices: The devices on this machine that the run uses.
+        worker_config: What a worker needs to build its own processor.
+        processor: Extracts the videos if the run has no worker processes.
+        run_log: None if the run writes no files.
+        recipe: The recipe whose benchmark files the run writes, if any.
+        first_runs: By extractor name, the models that have never run on this machine's CPU.
+    """
+
+    request: Request
+    features: list[str]
+    inputs: RunVideos
+    devices: list[Device]
+    decider: UpdateDecider
+    worker_config: WorkerConfig
+    processor: VideoProcessor
+    run_log: RunLog | None
+    recipe: Recipe | None
+    first_runs: Mapping[str, Sequence[ModelSpec]]
+    new_folders: NewFolders
+
+    @property
+    def run(self) -> RunSettings:
+        return self.request.run
+
+    @property
+    def root(self) -> Location | None:
+        """The output folder or URL, or None if no files are written."""
+        return self.decider.sink.root
+
+
+def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
+    """Check a request, create its output folder, download its weights and list its videos.
+
+    The cheap checks come first. A failure leaves no new folders behind. See `Job` for `checks_paths`.
+    """
+    request, folders = resolve_folders(request.with_segmenting_features())
+    run = request.run
+    features = list(dict.fromkeys(map(request.get_feature, request.features)))
+    config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name)
+    log.info("%s", _describe_run(request))
+    devices = get_local_devices(run)  # fail early if a device is not available
+    check_can_retry(run)
+    request.check_list_file()
+    extractors = _build_extractors(request, config)
+    recipe = get_recipe_to_write(request, extractors) if run.writes_files else None
+
+    new_folders = NewFolders(run.output_path)
+    if run.writes_files and run.output_path is not None:
+        warn_if_named_like_a_file(run.output_path, hints=[Hint("{on_extraction} sets their file type")])
+    try:
+        if checks_paths:
+            check_inputs_before_download(request.videos, extractors)
+        sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
+        config.with_weights(extractors)
+        known = None if sink.root is None else KnownVideos(run, features)
+        decider = UpdateDecider(extractors, sink, run, known)
+        _check_models(run, extractors, devices)
+        first_runs = _list_first_runs(extractors, devices)
+        if sink.root is None:
+            check_needs_no_files(run, extractors)
+            run_log = None
+        else:
+            run_log = RunLog(sink.root)
+
+        inputs = RunVideos(request, folders, decider, run_log)
+        prepared = PreparedRun(
+            request=request,
+            features=features,
+            inputs=inputs,
+            devices=devices,
+            decider=decider,
+            worker_config=replace(config, num_videos=inputs.total, has_several_videos=inputs.matches_labels_by_stem),
+            processor=VideoProcessor(decider, run, inputs.total),
+            run_log=run_log,
+            recipe=recipe,
+            first_runs=first_runs,
+            new_folders=new_folders,
+        )
+        if inputs.shard is not None:
+            _read_run_log(prepared, inputs.shard)
+            _warn_if_empty(run, inputs.shard)
+            _load_models_early(prepared)
+    except BaseException:
+        new_folders.remove_if_empty()
+        raise
+    return prepared
+
+
+def _build_extractors(request: Request, config: WorkerConfig) -> list[Extractor]:
+    with probing_in_worker(config), garbage_collection_paused():
+        extractors = request.build_extractors()
+    raise_on_interrupt()  # nothing has been written up to this point
+    check_distinct_folders(request, extractors)
+    warn_about_unused_prompts(request)
+    return extractors
+
+
+def _create_checked_sink(run: RunSettings, extractors: Sequence[Extractor]) -> Sink:
+    sink = create_sink(run, cache_listings=True)
+    if isinstance(sink, DatasetSink):
+        for extractor in extractors:
+            check_fits_dataset(extractor, sink)
+    check_engine_output_path(run, sink.root)
+    return sink
+
+
+def _check_models(run: RunSettings, extractors: list[Extractor], devices: Sequence[Device]) -> None:
+    if run.show_pred:
+        warn_without_classes(extractors)
+    for extractor in extractors:
+        for device in devices:
+            extractor.placement(device)  # fail early if the runtime does not support the device
+
+
+def _list_first_runs(extractors: Sequence[Extractor], devices: Sequence[Device]) -> dict[str, Sequence[ModelSpec]]:
+    if CPU not in devices:
+        return {}
+    return {extractor.name: extractor.list_first_runs(CPU) for extractor in extractors}
+
+
+def _read_run_log(prepared: PreparedRun, shard: list[Video]) -> None:
+    """Read the earlier outcomes. Outcomes that other processes log after this call count as part of this run."""
+    if prepared.run_log is None:
+        return
+    if prepared.inputs.total is not None:
+        prepared.run_log.restrict_to(shard)
+    prepared.run_log.read()
+
+
+def _warn_if_empty(run: RunSettings, shard: Sequence[Video]) -> None:
+    if shard:
+        return
+    if run.retry_failed:
+        reason = "none has failed"
+    elif run.shard:
+        reason = f"shard {run.shard} is empty"
+    else:
+        reason = "the list is empty"
+    log.warning("no videos to extract: %s", reason)
+
+
+def _load_models_early(prepared: PreparedRun) -> None:
+    """If this process will extract the first video, load the models now, so that a wrong checkpoint fails early."""
+    if not prepared.devices or prepared.run.in_processes:
+        return
+    first = next(flatten_tasks(prepared.inputs.iter_tasks(warns=False)), None)
+    if first is not None and prepared.decider.decide(first).has(Verb.EXTRACT):
+        prepared.processor.load(prepared.devices[0])
+
+
+def _describe_run(request: Request) -> str:
+    """Return the first log line of a run: its features and models, the output folder and the devices."""
+    run = request.run
+    titles = []
+    for name, settings in request.features.items():
+        model = get_model_name(settings)
+        titles.append(f"{name} ({model})" if model and model != name else name)
+    text = "Extracting " + escape_unprintable(" and ".join(titles))
+    if run.writes_files and run.output_path is not None:
+        text += " into " + escape_unprintable(display_location(run.output_path))
+    if run.devices is not None:
+        text += " on " + ", ".join(sorted({str(name) for name in run.device_names}))
+    return text

@@ -1,0 +1,221 @@
+"""Lists the videos of a run, and turns them into tasks with output names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import tee
+
+from ...errors import (
+    SettingsError,
+)
+from ...inputs.ignored_columns import IgnoredColumnCheck
+from ...inputs.row_columns import UnknownCells
+from ...inputs.scanning.archive_scan import (
+    expand_archive,
+    expand_listed,
+    is_unlisted,
+    is_whole_archive,
+    sort_by_archive,
+)
+from ...inputs.video_lists import check_distinct_rows
+from ...inputs.videos import (
+    ArchiveTasks,
+    Task,
+    collect_videos,
+    iter_task_groups,
+    iter_videos,
+    list_given_folders,
+    list_given_paths,
+    select_shard,
+)
+from ...media.sources.image_folders import VIDEO_SUFFIXES
+from ...media.video_spec import Video
+from ...messages import Message
+from ...models.loading import (
+    check_segment_tables,
+    get_label_files,
+    has_several_videos,
+    match_labels_by_stem,
+)
+from ...outputs.run_log import RunLog
+from ...results import Outcome
+from ...settings import RunSettings
+from ...storage.paths.locations import Location
+from ...storage.paths.member_paths import get_holding_file
+from ..prune import check_can_prune, check_folders_have_videos
+from ..request import Request
+from ..resume.known_videos import KnownVideos
+from ..resume.output_names import OutputNames
+from ..resume.update_decision import UpdateDecider
+
+
+class RunVideos:
+    """The videos of a run or, with `retry_failed`, the videos that have failed before.
+
+    Attributes:
+        videos: The videos without duplicates, or an iterator if the list is streamed.
+        shard: The videos of this run's shard, or None if the list is streamed.
+        total: The number of videos in the shard, if it is known before the run.
+        folders: The folders of videos among the inputs.
+        has_unlisted_members: Whether the run will find videos in archives that no registered run has listed.
+        matches_labels_by_stem: Whether each label file applies only to the video with the same stem.
+    """
+
+    def __init__(
+        self, request: Request, folders: list[Location], decider: UpdateDecider, run_log: RunLog | None
+    ) -> None:
+        self._request = request
+        self._run = request.run
+        self._decider = decider
+        self._run_log = run_log
+        self.folders = folders
+        self.shard: list[Video] | None = None
+        self.total: int | None = None
+        self.has_unlisted_members = False
+        self.matches_labels_by_stem = False
+        self.videos: Iterable[Video]
+        if self._run.streams_list and not self._run.retry_failed:
+            self.videos = self._stream_videos()
+        else:
+            self.videos = videos = self._list_videos()
+            self.shard = expand_listed(select_shard(videos, self._run), self._run.pattern)
+            if any(map(is_unlisted, self.shard)):
+                self.has_unlisted_members = True
+            else:
+                self.total = len(self.shard)
+
+    def iter_tasks(self, *, warns: bool = True) -> Iterator[Task | ArchiveTasks]:
+        return iter_named_tasks(self.videos, self._request, self.folders, self._decider.known, warns=warns)
+
+    def list_with_members(self) -> list[Video] | None:
+        """Return the videos, with each archive that has been listed replaced by its members. None for a streamed list."""
+        if not isinstance(self.videos, list):
+            return None
+        return expand_listed(self.videos, self._run.pattern)
+
+    def restore_order(self, outcomes: Iterator[Outcome]) -> Iterator[Outcome]:
+        """Yield the outcomes in input order, unless they come from worker processes or a streamed list.
+
+        A sequential archive is read in the order of its members. If the inputs have a different order, nothing is
+        yielded until the last video has finished.
+        """
+        videos = self.videos
+        if (
+            self._run.in_processes
+            or not isinstance(videos, list)
+            or sort_by_archive(videos, lambda video: video.path) is videos
+        ):
+            yield from outcomes
+            return
+        finished = list(outcomes)
+        positions = {video.location: index for index, video in enumerate(expand_listed(videos, self._run.pattern))}
+        yield from sorted(finished, key=lambda outcome: positions.get(outcome.location, len(positions)))
+
+    def _stream_videos(self) -> Iterable[Video]:
+        run = self._run
+        inputs = self._list_videos() if run.prune else self._request.videos
+        videos: Iterable[Video] = _reject_arrays(
+            iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
+        )
+        if self._request.uses_columns:
+            videos = check_distinct_rows(videos)
+        if get_label_files(self._decider.extractors):
+            videos, lookahead = tee(videos)
+            self._match_labels(lookahead)
+        return videos
+
+    def _list_videos(self) -> list[Video]:
+        videos = collect_request_videos(self._request, self.folders)
+        if self.folders:  # without the folders of frames, which are videos themselves
+            paths = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
+            self.folders = [folder for folder in self.folders if str(folder) not in paths]
+        if get_label_files(self._decider.extractors):
+            self._match_labels(videos)
+        check_segment_tables(self._decider.extractors, videos)
+        if not self._run.retry_failed or self._run_log is None:
+            return videos
+        failed = self._run_log.list_failed_videos(self._decider.provenance.values())
+        self.has_unlisted_members = any(map(is_whole_archive, failed))
+        return _select_retried(videos, failed, self._run)
+
+    def _match_labels(self, videos: Iterable[Video]) -> None:
+        """With several videos, apply each label file only to the video with the same stem."""
+        if has_several_videos(videos):
+            self.matches_labels_by_stem = True
+            match_labels_by_stem(self._decider.extractors)
+
+
+def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSettings) -> list[Video]:
+    """Return the failed videos among the given videos and archives, or all failed videos if none are given."""
+    if not given:
+        return collect_videos([replace(video, columns=UnknownCells()) for video in failed], run.pattern)
+    failed_keys = {video.recorded_key() for video in failed}
+    failed_archives = {video.recorded_key()[0] for video in failed if is_whole_archive(video)}
+    files_with_failures = {get_holding_file(path) for path, *_ in failed_keys}
+    retried = []
+    for video in given:
+        key = video.recorded_key()
+        file = get_holding_file(key[0])  # the video's own file, or its archive
+        if file not in files_with_failures:
+            continue
+        if key in failed_keys or file in failed_archives:
+            retried.append(video)
+        else:
+            members = expand_archive(video, run.pattern)
+            retried += [member for member in members if member.recorded_key() in failed_keys]
+    return retried
+
+
+def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
+    """Return a request whose inputs can be iterated again, and the folders among the inputs.
+
+    With `prune`, also checks that the folders can be pruned.
+    """
+    run = request.run
+    if (run.recursive or run.prune) and isinstance(request.videos, Iterator):
+        request = replace(request, videos=list(request.videos))
+    folders = list_given_folders(request.videos, recursive=run.recursive)
+    if run.prune:
+        check_can_prune(list_given_paths(request.videos), folders)
+    return request, folders
+
+
+def collect_request_videos(request: Request, folders: Sequence[Location]) -> list[Video]:
+    """List a request's videos without duplicates, and check the columns of their rows and the folders to prune."""
+    run = request.run
+    inputs = request.videos
+    if request.uses_columns:
+        inputs = check_distinct_rows(iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive))
+    elif isinstance(inputs, list):  # as from `read_list`
+        check = IgnoredColumnCheck()
+        for video in inputs:
+            if isinstance(video, Video):
+                check.add(video, video.columns)
+    videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
+    if run.prune:
+        check_folders_have_videos(folders, videos)
+    return videos
+
+
+def iter_named_tasks(
+    videos: Iterable[Video],
+    request: Request,
+    folders: Sequence[Location],
+    known: KnownVideos | None,
+    *,
+    warns: bool = True,
+) -> Iterator[Task | ArchiveTasks]:
+    """Yield a run's tasks, with names that no other video in the output folder has."""
+    if known is None:
+        return iter_task_groups(videos, request.run, folders=folders)
+    names = OutputNames(known, request.run, folders, videos, is_list=request.list_file is not None, warns=warns)
+    return iter_task_groups(videos, request.run, names.choose_name, folders)
+
+
+def _reject_arrays(videos: Iterable[Video]) -> Iterator[Video]:
+    """Pass the videos through, raising SettingsError for an in-memory array, which other machines cannot read."""
+    for video in videos:
+        if video.is_in_memory:
+            raise SettingsError(Message("{}: {engine} takes paths and URLs, not arrays", video.path, engine="ray"))
+        yield video

@@ -1,0 +1,82 @@
+"""Saves the videos and settings of a run in its output folder, for `status` and `--config`."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from pathlib import Path
+
+from ..errors import (
+    WriteError,
+)
+from ..extraction import Extractor
+from ..media.video_spec import Video
+from ..models.loading import (
+    with_absolute_paths,
+)
+from ..outputs.run_log import RunMetadata
+from ..settings import FeatureSettings
+from ..settings.config_files import ConfigSnapshot
+from ..settings.feature_settings import is_fast
+from ..settings.parsing import get_model_name
+from ..storage.atomic_write import short_hash
+from .preparing.prepared_run import PreparedRun
+from .request import Request
+
+log = logging.getLogger(__name__)
+
+
+def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError | None:
+    """Add the run to the log. If the folder is read-only, return the error: the run may have nothing to write."""
+    if prepared.run_log is None:
+        return None
+    videos = prepared.inputs.list_with_members()
+    decider = prepared.decider
+    provenances = list(decider.provenance.values())
+    extras = {decider.provenance[extractor.name].model_label: extractor.extras for extractor in decider.extractors}
+    metadata = RunMetadata(
+        provenances,
+        prepared.run,
+        videos,
+        folders=prepared.inputs.folders,
+        names=list(prepared.request.features),
+        extras=extras,
+    )
+    if videos is None and prepared.request.list_file is not None:
+        list_file = Video(prepared.request.list_file).recorded_key()[0]
+        metadata = replace(metadata, list_digest=short_hash(list_file, 16))
+    try:
+        prepared.run_log.register_run(metadata, replaces=replaces)
+    except WriteError as error:
+        log.debug("The run is not logged: %s", error)
+        return error
+    return None
+
+
+def save_settings(prepared: PreparedRun) -> None:
+    """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
+    if prepared.run_log is None or prepared.run.retry_failed:
+        return
+    by_name, left_to_fast = {}, {}
+    for extractor in prepared.decider.extractors:
+        name, settings = _get_config_section(prepared.request, extractor)
+        by_name[name] = settings
+        if is_fast(settings):
+            left_to_fast[name] = extractor.fast_choices.values
+    try:
+        prepared.run_log.save_config(ConfigSnapshot(prepared.run, by_name, prepared.features, left_to_fast))
+    except WriteError as error:  # if nothing at all can be written, the outcomes report it
+        log.warning("%s; the settings of this run are not saved", error)
+
+
+def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
+    """Return an extractor's name and settings for a saved config, which works from any directory."""
+    key = request.get_stored_key(extractor.name)
+    settings = extractor.settings
+    model = getattr(request.features[extractor.name], "model_name", None)
+    if model and Path(model).expanduser().is_dir():  # the extractor's settings name the folder without its path
+        settings = replace(settings, model_name=model)  # type: ignore[call-arg]
+    settings = with_absolute_paths(request.get_feature(extractor.name), settings)
+    if key != extractor.feature and key == model:
+        key = str(get_model_name(settings))
+    return key, settings
