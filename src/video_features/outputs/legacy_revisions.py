@@ -14,7 +14,7 @@ TENCROP_TAIL_REVISION = 4  # the first revision in which the recipe ucfcrime-i3d
 
 
 def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether FIRST_REVISION gave wrong features: TensorFlow pads differently where a stride leaves a remainder."""
+    """Whether revision 1 padded I3D's clips wrongly: TensorFlow pads differently if a stride leaves a remainder."""
     is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
     return is_tfhub and settings["stack_size"] % 4 != 0
 

@@ -50,8 +50,8 @@ DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
 REVISION = 6  # likewise, for preprocessing, models and pooling; see `runner.legacy.corrections`
 FIRST_REVISION = 1
-REVISION_KEY = "video_features_revision"  # among the versions
-ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
+REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
+ARCHITECTURE_KEY = "architecture"  # another key. FFmpeg's conversion to RGB rounds differently on x86 and ARM
 IN_MEMORY_SOURCE = "a module in memory"
 OWN_CODE_RUNTIME = "python"  # of a `VideoModel`
 
@@ -88,8 +88,8 @@ class Provenance:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
-        fast: With the setting `fast`, the defaults that it replaced in `settings` (None for one that is not recorded).
-            Its choices depend on the machine and hardly change the values, so outputs are compared without them.
+        fast: The defaults that the setting `fast` has replaced in `settings`, with None for an unrecorded default.
+            The replacements depend on the machine and hardly change the values, so comparisons use the defaults.
         signatures: For a user's own model, what each stream computes for fixed inputs, by key.
     """
 
@@ -133,7 +133,7 @@ class Provenance:
         return {name: value for name, value in {**self.requested_settings, **hashes}.items() if value is not None}
 
     def is_approximation_of(self, other: Provenance) -> bool:
-        """Return whether `fast` changed these settings, and the other ones ask for exact values."""
+        """Return whether `fast` changed these settings, whereas `other` asks for exact values."""
         return bool(self.fast) and other.fast is None
 
     def get_fingerprint(self) -> str:
@@ -249,7 +249,7 @@ class SourceMetadata:
         return replace(metadata, duration_seconds=duration, reader=DECODER_VERSION, **values)
 
     def with_relative_path(self, folder: Path | str | None, *, is_resolved: bool = False) -> SourceMetadata:
-        """Return the metadata for an output in a local `folder`, or with None, in object storage."""
+        """Return a copy whose `relative_path` starts at the output's `folder`. Pass None for object storage."""
         relative = None
         if folder is not None and Path(self.path).is_absolute():
             start = folder if is_resolved else os.path.realpath(folder)
@@ -311,7 +311,7 @@ class OutputMetadata:
         return has_grid or bool(self.provenance.signatures) or OWN_CODE_RUNTIME in self.runtime.values()
 
     def describes_same_values(self, other: OutputMetadata) -> bool:
-        """Return whether both are of the same content and settings. A move of the video makes no difference."""
+        """Return whether both outputs come from the same content and settings, even if the video has moved."""
         one, two = self.source, other.source
         if self.provenance.get_compared_settings() != other.provenance.get_compared_settings():
             return False

@@ -1,4 +1,4 @@
-"""Converts models to OpenVINO in a detached process, so that neither a short command nor a call waits for that.
+"""Converts models to OpenVINO in a detached process, so that short commands and calls do not have to wait.
 
 `runtimes/model_runner.py` decides whether a run starts in PyTorch, and when it converts the model itself.
 
@@ -56,7 +56,7 @@ def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata
 
 
 def defer_conversions(extractor: Extractor) -> None:
-    """Keep the calls of a loaded extractor from waiting for a conversion."""
+    """Make a loaded extractor convert its models in a background process, so that its calls never wait."""
     models = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
         model = owner.vf_get_host(stream).runner
@@ -69,7 +69,7 @@ def defer_conversions(extractor: Extractor) -> None:
     except (SettingsError, pickle.PicklingError, AttributeError, TypeError) as error:
         log.debug("%s is converted in this process, because it cannot be pickled: %s", extractor.name, error)
         return
-    importlib.import_module("openvino")  # or a later call would wait for that
+    importlib.import_module("openvino")  # now, so that no later call waits for the import
     for index, model in models.items():
         model.defer_conversions(partial(_start_batch_conversion, pickled, index))
 
@@ -112,12 +112,12 @@ def _start_process(function: Callable[[], None]) -> threading.Event:
 
 
 def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, method: str, batch: Any) -> None:
-    """Run in the background process."""
+    """In the background process, convert one stream's model with `batch` as the example input."""
     import torch
 
     from ..runtimes.openvino import OpenVinoRuntime
 
-    torch.hub.set_dir(hub_folder)  # it has the cache
+    torch.hub.set_dir(hub_folder)  # our cache is inside this folder
     extractor, stream = _list_streams(pickle.loads(pickled))[stream_index]
     spec = extractor.vf_get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
@@ -125,7 +125,7 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
 
 
 def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
-    """Run in the background process."""
+    """In the background process, extract each example video again, which converts and caches the models."""
     for extractor in config.with_weights(config.build()):
         if extractor.name in examples:
             source = examples[extractor.name]

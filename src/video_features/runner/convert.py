@@ -118,6 +118,7 @@ def _is_inside(inner: Location, outer: Location) -> bool:
 
 
 def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
+    """Convert each output. For a dataset format, one packer per model packs the copies into shards meanwhile."""
     packers: dict[str, BackgroundPacker | None] = {}
     try:
         for output in outputs:
@@ -141,6 +142,7 @@ def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -
 
 
 def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, overwrite: bool) -> Outcome:
+    """Copy one output into the sink, unless the sink already has it. An error becomes a failed outcome."""
     location = output.source
     try:
         action = decide_by_name(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)

@@ -15,7 +15,7 @@ MIN_DROPPED_SECONDS = 2.0  # in the whole run; less is not worth a warning
 
 
 class DroppedTails:
-    """Sums, for each extractor, the seconds of video that a run has read, and those that `tail=drop` has omitted."""
+    """Sums, for each extractor, the seconds of video that a run has read, and the seconds that `tail=drop` omits."""
 
     def __init__(self) -> None:
         self._read: defaultdict[str, float] = defaultdict(float)

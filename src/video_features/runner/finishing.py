@@ -47,7 +47,7 @@ def write_recipe_files(prepared: PreparedRun) -> None:
 def count_missing_videos(prepared: PreparedRun) -> int | None:
     """Count the videos that have outputs of the run's features but are gone. Returns None if they are not counted.
 
-    Counting lists all outputs, which is too expensive for a single video, or for a list that is saved in object storage.
+    Counting lists all outputs, which is too expensive for a single video, or for a list saved in object storage.
     """
     if prepared.root is None:
         return None

@@ -47,7 +47,7 @@ class RunHealth:
         """Note the outcomes of a task, before they are logged."""
         for outcome in outcomes:
             name = outcome.extractor_name
-            if outcome.status == "done" and not outcome.reason:  # one with a reason was copied, not computed
+            if outcome.status == "done" and not outcome.reason:  # an output with a reason was copied, not computed
                 self._has_run.add(name)
                 self._failed.pop(name, None)
             if outcome.fault == "model" and name not in self._has_run:
@@ -72,6 +72,7 @@ class RunHealth:
             log.warning(Message("{}, and continues with the others ({})", what, describe_cause(outcome)))
 
     def _add_failed_start(self, task: Task, outcome: Outcome) -> None:
+        """Count a failure of a model that has not succeeded yet, and stop the run after MAX_FAILED_STARTS failures."""
         name = outcome.extractor_name
         # Videos that have failed before do not count. They may be too large, and a rerun must get past them.
         logged = self._get_logged(task, name)
@@ -87,6 +88,7 @@ class RunHealth:
             )
 
     def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:
+        """Stop this run if other runs have extracted MAX_STRIKES of the videos that failed here."""
         name = outcome.extractor_name
         failed = self._failed[name]
         logged_now = self._get_logged(task, name)

@@ -1,7 +1,7 @@
 """Lets a run take extractors from `load` in place of feature names.
 
 The run builds its own extractor from the same settings, as it would for the name, so the two calls have the same
-outputs and resume each other. In this process, it then borrows the loaded models. Workers load their own.
+outputs and resume each other. In this process, it then borrows the loaded models. Workers load the models again.
 """
 
 from __future__ import annotations
@@ -130,24 +130,30 @@ def add_run_settings(
         if settings.get("device") is not None:
             settings["device"] = str(choose_device(coerce(Setting("device"), settings["device"], str)))
     for setting, values in by_setting.items():
-        (first, value), *others = values.items()
-        for other, other_value in others:
-            if other_value != value:
-                cause = Message(
-                    "{} was loaded with {}, and {} with {}, but a run has only one value",
-                    first,
-                    Setting(setting, value),
-                    other,
-                    Setting(setting, other_value),
-                )
-                raise SettingsError(cause, hints=["extract them in separate runs"])
+        first_name, value = _get_common_value(setting, values)
         if settings.get(setting) not in (None, value):
-            raise _conflict_error(first, Setting(setting, settings[setting]))
+            raise _conflict_error(first_name, Setting(setting, settings[setting]))
         settings[setting] = value
     recipes = {one.arguments.recipe for one in loaded.values()}
     if len(recipes) == 1 and not has_other_features:
         settings.setdefault("recipe", recipes.pop())
     return settings
+
+
+def _get_common_value(setting: str, values: Mapping[str, Any]) -> tuple[str, Any]:
+    """Return the first extractor's name and value. Raises SettingsError if another extractor has a different value."""
+    (first, value), *others = values.items()
+    for other, other_value in others:
+        if other_value != value:
+            cause = Message(
+                "{} was loaded with {}, and {} with {}, but a run has only one value",
+                first,
+                Setting(setting, value),
+                other,
+                Setting(setting, other_value),
+            )
+            raise SettingsError(cause, hints=["extract them in separate runs"])
+    return first, value
 
 
 def _conflict_error(name: str, setting: Setting, *alternatives: Hint) -> SettingsError:

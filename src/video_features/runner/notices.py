@@ -1,4 +1,4 @@
-"""What a run says once, because it does something that its user may not expect. No notice changes an outcome."""
+"""Warnings about behavior that a user may not expect, each logged once per run. No notice changes an outcome."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def warn_about_unused_prompts(request: Request) -> None:
 
 
 def _has_prompts(settings: FeatureSettings) -> bool:
-    """A plug-in may have its own use for a setting of this name."""
+    """Return whether our `pred_texts` is set. A plug-in's own setting with this name does not count."""
     if not getattr(settings, "pred_texts", None):
         return False
     built_in = (cls for cls in type(settings).__mro__ if cls.__module__.startswith(f"{PACKAGE}."))

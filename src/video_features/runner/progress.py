@@ -61,7 +61,7 @@ class ProgressObserver(Observer):
         self._devices: dict[str, str] = {}  # by worker
         self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
         self._num_ended = self._num_skipped = 0
-        self._position = 0.0  # in videos, including fractions of those in progress
+        self._position = 0.0  # in videos, including fractions of the videos in progress
         self._ended_seconds = 0.0  # of the videos that have ended
         self._video_seconds = 0.0  # finished seconds of all videos
         self._bar_class = _choose_bar_class()
@@ -110,6 +110,7 @@ class ProgressObserver(Observer):
             self._bar.close()
 
     def _update(self) -> None:
+        """Recompute the position, and redraw the bar or print a line if the update interval has passed."""
         videos = self._videos.values()
         fractions = sum(min(video.seconds / video.duration, 1.0) for video in videos if video.duration)
         # A worker reports only one of its videos at a time; `max` keeps the bar from moving backward.
@@ -122,7 +123,7 @@ class ProgressObserver(Observer):
         self._next_update = now + interval
         label = describe_worker_devices(self._devices.values()) if self._devices else self._step
         fraction = None
-        if self._total:  # a video's outputs are still to be written, and 99.5% would be rounded up
+        if self._total:  # stay at 99% until the last video's outputs are written
             fraction = 1.0 if self._num_ended >= self._total else min(0.99, self._position / self._total)
         if self._bar_class:
             self._draw_bar(self._bar_class, label, fraction, now)
@@ -145,8 +146,8 @@ class ProgressObserver(Observer):
         self._bar.n = fraction or 0.0
         self._bar.refresh()
 
-    def _format_text(self, now: float, max_columns: int | None = None) -> str:
-        """Return the text after the bar. With `max_columns`, return a short form that fits if possible."""
+    def _format_timing(self, now: float, *, is_short: bool) -> str:
+        """Return the elapsed time, the remaining time and the speed: `00:40<01:40, ×3.9 real time`."""
         working_seconds = 0.0 if self._decoding_since is None else now - self._decoding_since
         has_estimate = working_seconds >= 1 and self._video_seconds >= 1  # any sooner, it would be erratic
         timing = tqdm.format_interval(now - self._started_at)
@@ -157,7 +158,14 @@ class ProgressObserver(Observer):
             timing += f"<{eta}"
         if has_estimate:
             speed = format_realtime_factor(self._video_seconds, working_seconds)  # "×3.9 real time"
-            timing += f", {speed if max_columns is None else speed.partition(' ')[0]}"
+            if is_short:
+                speed = speed.partition(" ")[0]
+            timing += f", {speed}"
+        return timing
+
+    def _format_text(self, now: float, max_columns: int | None = None) -> str:
+        """Return the text after the bar. With `max_columns`, return a short form that fits if possible."""
+        timing = self._format_timing(now, is_short=max_columns is not None)
         count = self._num_ended if self._total is None else f"{self._num_ended}/{self._total}"
         text = f"[{timing}]" if self._total == 1 else f"{count} videos [{timing}]"
         video = next(reversed(self._videos.values()), None)

@@ -56,7 +56,7 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
         claims = storage.open_claims(run.claim_seconds)
         if claims is not None:
             stack.callback(claims.close)
-        # A video's former names go first, or an interruption would make them its current ones.
+        # Remove a video's former names first. After an interruption, a leftover name would count as its current name.
         for removal in sorted(removals, key=lambda removal: not removal.source.is_former):
             if not _has_intact_replacements(removal) or not scope.is_gone(removal.gone):
                 continue
@@ -73,6 +73,7 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
 
 
 def _has_intact_replacements(removal: Removal) -> bool:
+    """Verify the checksums of the outputs that replace the removed outputs, and warn if any cannot be read."""
     try:
         for output in removal.replacements:
             output.load(verify=True)
@@ -87,7 +88,7 @@ def _has_intact_replacements(removal: Removal) -> bool:
 
 
 def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None) -> None:
-    """The sidecar goes last, so that the next call finds what an interrupted one has left."""
+    """Remove an output's files under a claim. The sidecar goes last, so that an interrupted removal can resume."""
     folder, sidecar = output.folder, output.folder.path(output.sidecar_name)
     with ExitStack() as stack:
         if claims is not None:
@@ -96,7 +97,7 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
                 return
             stack.enter_context(claim)
         current = read_sidecar(OutputFolder(storage, folder.name), output.sidecar_name)
-        if current is None or current.to_metadata().source != output.stored_metadata.source:  # or has just done so
+        if current is None or current.to_metadata().source != output.stored_metadata.source:  # just replaced
             return
         for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):
             paths = [path for path in map(folder.path, names) if not is_foreign_bundle(storage, path)]

@@ -52,6 +52,7 @@ class RunCounter:
         self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
 
     def add(self, outcome: Outcome) -> None:
+        """Count an outcome. A video's outcomes arrive consecutively, and its duration and change count only once."""
         is_next_video = self.statuses.total() % self._num_features == 0
         if is_next_video:
             self._latest_seconds = 0.0
@@ -78,10 +79,12 @@ class RunCounter:
 
     @property
     def has_news(self) -> bool:
-        """Whether the summary says more than the line of a single outcome. That of a skip names no folder."""
-        return not self.is_single or bool(
-            self.statuses["skipped"] or self._changes["missing"] or self._changes["pruned"]
-        )
+        """Whether the summary adds anything to the lines of the outcomes."""
+        if not self.is_single:
+            return True
+        if self.statuses["skipped"]:  # a skipped video's line does not show the output folder
+            return True
+        return bool(self._changes["missing"] or self._changes["pruned"])
 
     @property
     def has_failures(self) -> bool:

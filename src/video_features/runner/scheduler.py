@@ -38,6 +38,9 @@ class _Unchanged(NamedTuple):
     outcomes: list[Outcome]
 
 
+_LookedUp = _Unchanged | tuple[Decision, dict[str, Outcome]]
+
+
 class Scheduler:
     """Submits tasks to an executor, and yields their outcomes.
 
@@ -45,7 +48,7 @@ class Scheduler:
                  |                 |
                  |                 +- held by another process: look again once it is logged or released
                  +- nothing to write: log and yield
-                 +- perhaps a copy of a video in progress: wait for that one
+                 +- perhaps a copy of a video in progress: wait for that video
 
     Without `claims`, other processes that write to the same folder are ignored.
 
@@ -100,27 +103,16 @@ class Scheduler:
             VideoFeaturesError: No worker can run a model.
         """
         remaining = self._look_up_all(tasks)
-        has_more = True
+        has_more = True  # whether `remaining` may have more tasks
         try:
             while True:
-                while has_more and self._accepts_more():
-                    looked_up = next(remaining, None)
-                    if looked_up is None:
-                        has_more = False
-                        break
-                    if isinstance(looked_up, _Unchanged):
-                        yield from self._report_unchanged(*looked_up)
-                    else:
-                        yield from self._start(*looked_up)
-                    if not self._executor.is_idle():
-                        yield from self._collect(timeout=0)
+                if has_more:
+                    has_more = yield from self._start_new_tasks(remaining)
                 can_only_wait = not has_more or self._copies.num_waiting >= MAX_DEFERRED
-                self._release_held_tasks(may_poll=can_only_wait)
-                for task in self._take_deferred():
-                    yield from self._start(*self._look_up(task))
-                if (self._released and self._executor.has_room()) or (has_more and self._accepts_more()):
+                yield from self._start_waiting_tasks(may_poll=can_only_wait)
+                if self._can_start_task(has_more=has_more):
                     continue
-                is_waiting = bool(self._deferred or self._claims.held_elsewhere or self._claims.busy_archives)
+                is_waiting = self._has_waiting_tasks()
                 if self._executor.is_idle() and can_only_wait:
                     if not is_waiting and not has_more:
                         return
@@ -138,9 +130,35 @@ class Scheduler:
                 stack.callback(self._claims.close)
                 stack.callback(self._executor.shutdown)
 
-    def _look_up_all(
-        self, groups: Iterable[Task | ArchiveTasks]
-    ) -> Generator[_Unchanged | tuple[Decision, dict[str, Outcome]], None, None]:
+    def _start_new_tasks(self, remaining: Iterator[_LookedUp]) -> Generator[Outcome, None, bool]:
+        """Start tasks while there is room, and yield the outcomes that are ready. Returns False after the last task."""
+        while self._accepts_more():
+            looked_up = next(remaining, None)
+            if looked_up is None:
+                return False
+            if isinstance(looked_up, _Unchanged):
+                yield from self._report_unchanged(*looked_up)
+            else:
+                yield from self._start(*looked_up)
+            if not self._executor.is_idle():
+                yield from self._collect(timeout=0)
+        return True
+
+    def _start_waiting_tasks(self, *, may_poll: bool) -> Iterator[Outcome]:
+        """Retry the tasks that have been waiting for another task or another process."""
+        self._release_held_tasks(may_poll=may_poll)
+        for task in self._take_deferred():
+            yield from self._start(*self._look_up(task))
+
+    def _can_start_task(self, *, has_more: bool) -> bool:
+        if self._released and self._executor.has_room():
+            return True
+        return has_more and self._accepts_more()
+
+    def _has_waiting_tasks(self) -> bool:
+        return bool(self._deferred or self._claims.held_elsewhere or self._claims.busy_archives)
+
+    def _look_up_all(self, groups: Iterable[Task | ArchiveTasks]) -> Generator[_LookedUp, None, None]:
         storage = self._decider.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
         tasks = self._claims.claim_archives(groups) if self._write_error is None else flatten_tasks(groups)
@@ -173,10 +191,12 @@ class Scheduler:
             for provenance in self._decider.provenance.values():
                 sink.note_fresh(task.name, provenance)
         decision = self._decider.look_up(task)
-        return decision, {} if decision.writes else self._log.audit(task, self._decider.to_outcomes(decision))
+        if decision.writes:
+            return decision, {}
+        return decision, self._log.audit(task, self._decider.to_outcomes(decision))
 
-    def _look_up_first(self, task: Task) -> _Unchanged | tuple[Decision, dict[str, Outcome]]:
-        """Like `_look_up`, with the short way for a video that a previous run has finished."""
+    def _look_up_first(self, task: Task) -> _LookedUp:
+        """Like `_look_up`, with a fast path for a video that a previous run has finished."""
         is_recent = task.name in self._running_names or (self.shares_folder and self._claims.is_done_elsewhere(task))
         outcomes = None if is_recent else self._decider.unchanged.skip(task)
         return self._look_up(task) if outcomes is None else _Unchanged(task, outcomes)
@@ -190,7 +210,7 @@ class Scheduler:
         return self._order.finish(task, outcomes)
 
     def _start(self, first: Decision, outcomes: dict[str, Outcome]) -> Iterator[Outcome]:
-        """Report a task if it needs no model. Otherwise submit or defer it."""
+        """Report a task if it needs no model. Otherwise submit or defer it. The arguments come from `_look_up`."""
         decision = self._decider.avoid_taken_name(first)
         task = decision.task
         if task.name in self._running_names:  # names in a streamed list are not checked for uniqueness
@@ -199,19 +219,13 @@ class Scheduler:
         if self._write_error is not None and self._needs_new_arrays(decision):
             raise self._write_error
         if decision.writes and self._write_error is None:
-            if self._decider.sink.root is not None and self._copies.hold_back(task, self._claims.held_elsewhere):
-                self._order.reserve(task)
+            claimed = self._claim_and_decide(task)
+            if claimed is None:
                 return
-            if not self._claims.claim(task):
-                return
-            decision = self._decider.decide(task.identify_again())
-            if decision.task.name != task.name:  # another process has just given the name to another video
-                self._claims.release(task)
-                self._deferred.append(decision.task)
-                return
+            decision = claimed
             outcomes = self._log.audit(decision.task, self._updater.carry_out(decision))
             outcomes |= self._log.find_new_failures(task, decision.actions.keys() - outcomes.keys())
-        elif decision is not first or decision.writes:
+        elif decision is not first or decision.writes:  # the name has changed, or the folder is read-only
             outcomes = self._log.audit(task, self._decider.to_outcomes(decision))
         self._log_decision(decision)
         self._on_decision(decision)
@@ -220,8 +234,22 @@ class Scheduler:
         else:
             self._submit(decision, outcomes)
 
+    def _claim_and_decide(self, task: Task) -> Decision | None:
+        """Claim a task's outputs, and decide again under the claim. Returns None if the task has to wait."""
+        if self._decider.sink.root is not None and self._copies.hold_back(task, self._claims.held_elsewhere):
+            self._order.reserve(task)
+            return None
+        if not self._claims.claim(task):
+            return None
+        decision = self._decider.decide(task.identify_again())
+        if decision.task.name != task.name:  # another process has just given the name to another video
+            self._claims.release(task)
+            self._deferred.append(decision.task)
+            return None
+        return decision
+
     def _needs_new_arrays(self, decision: Decision) -> bool:
-        """A feature that does not apply to a video has no outputs, so each run tries it again."""
+        """Return whether a feature must be extracted, ignoring features that are logged as not applicable."""
         missing = [name for name, action in decision.actions.items() if action.verb is Verb.EXTRACT]
         logged = (self._log.get_latest(decision.task, name) for name in missing)
         return any(outcome is None or outcome.status != NOT_APPLICABLE for outcome in logged)
@@ -233,6 +261,7 @@ class Scheduler:
                 self._warn_once("%s; recomputing", action.damage)
 
     def _submit(self, decision: Decision, settled: dict[str, Outcome]) -> None:
+        """Send a task to the executor. `settled` has the outcomes of its features that need no extraction."""
         unsettled = next(name for name in decision.actions if name not in settled)
         task = replace(decision.task, change=decision.get_change(unsettled))
         self._order.reserve(task)

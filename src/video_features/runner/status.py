@@ -53,7 +53,8 @@ from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.unchanged_outputs import FinishedOutputCheck
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
-MAX_LISTED_VIDEOS = 10  # of those in progress
+MAX_LISTED_VIDEOS = 10  # of the videos in progress
+DETAIL_INDENT = " " * 10
 
 
 @legacy_fields({"otherwise": "conflicting"})
@@ -134,6 +135,16 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     names = get_extractor_names(groups)
     for group, (report, _) in zip(groups, counted, strict=True):
         report.extractor_name = names.get(group.provenance.model_label, report.feature)
+    return PrintableList(_select_reports(counted), partial(format_statuses, is_verified=verify))
+
+
+def _select_reports(counted: Sequence[tuple[Status, int]]) -> list[Status]:
+    """Drop the reports of refused runs, and of superseded runs that have no outputs left.
+
+    Args:
+        counted: The results of `_count_videos`, latest run first. Videos that are gone count as done, but only in the
+            latest report of a model.
+    """
     with_outputs = {(report.feature, report.model) for report, num_missing in counted if report.done or num_missing}
     reports: list[Status] = []
     for report, num_missing in counted:
@@ -148,7 +159,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
         if report.done or not is_superseded:
             make_plain(report, "failed", "conflicting", "notes")
             reports.append(report)
-    return PrintableList(reports, partial(format_statuses, is_verified=verify))
+    return reports
 
 
 def format_statuses(
@@ -159,14 +170,15 @@ def format_statuses(
     latest_by_model: dict[tuple[str, str], Status] = {}
     for state in states:
         latest = latest_by_model.setdefault((state.feature, state.model), state)
-        lines += _describe_status(state, latest, is_verified, style_note)
+        lines.append(_format_title(state, latest))
+        lines += _describe_progress(state)
+        lines += _describe_problems(state)
+        lines += _describe_notes(state, is_verified, style_note)
     return "\n".join(lines)
 
 
-def _describe_status(
-    state: Status, latest: Status, is_verified: bool, style_note: Callable[[str], str]
-) -> Iterator[str]:
-    """Yield the counts of one run. `latest` is the newest run of the same model, which an older one is compared to."""
+def _format_title(state: Status, latest: Status) -> str:
+    """Return the first line of a run's report. An older run is compared with `latest`, the model's newest run."""
     model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
     at_least = "" if state.is_total_known else "at least "
     title = f"{state.extractor_name}{model}: {at_least}{pluralize(state.videos, 'video')}"
@@ -177,25 +189,36 @@ def _describe_status(
         changed = [name for name in names if state.settings.get(name) != latest.settings.get(name)]
         differences = ", ".join(f"{name} {state.settings.get(name)}" for name in changed)
         title += f", an earlier run with {differences or 'other weights'}"
-    yield escape_unprintable(title)
+    return escape_unprintable(title)
+
+
+def _describe_progress(state: Status) -> Iterator[str]:
+    """Yield the lines that count the videos that are done, in progress and left."""
     yield f"{state.done:8} done\n{len(state.under_way):8} in progress"
     for video in state.under_way[:MAX_LISTED_VIDEOS]:
-        yield f"{'':10}{video}"
+        yield f"{DETAIL_INDENT}{video}"
     if len(state.under_way) > MAX_LISTED_VIDEOS:
-        yield f"{'':10}and {len(state.under_way) - MAX_LISTED_VIDEOS} more; `status --json` lists all"
+        yield f"{DETAIL_INDENT}and {len(state.under_way) - MAX_LISTED_VIDEOS} more; `status --json` lists all"
     if state.is_total_known:
         yield f"{state.left:8} left"
     else:
         left = f"{state.left}+" if state.left else "?"
         yield f"{left:>8} left: the total is unknown until a run has read its whole list and archives"
+
+
+def _describe_problems(state: Status) -> Iterator[str]:
+    """Yield the lines that count the failed, conflicting and not applicable videos."""
     for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
         yield f"{reasons.total():8} {label}"
         for reason, count in reasons.most_common():
-            yield f"{'':10}{count:8} {escape_unprintable(render(reason, EXTRACT))}"
+            yield f"{DETAIL_INDENT}{count:8} {escape_unprintable(render(reason, EXTRACT))}"
     if any(render(reason) != render(reason, EXTRACT) for reason in (*state.failed, *state.conflicting)):
-        yield f"{'':10}These are the messages of `video-features extract`, and name its options."
+        yield f"{DETAIL_INDENT}These are the messages of `video-features extract`, and name its options."
     if state.not_applicable:
         yield f"{state.not_applicable:8} {NOT_APPLICABLE}"
+
+
+def _describe_notes(state: Status, is_verified: bool, style_note: Callable[[str], str]) -> Iterator[str]:
     for note in (*state.notes, *(f"damaged: {problem}" for problem in state.damaged)):
         yield style_note(f"  {escape_unprintable(render(note))}")
     if state.damaged and not is_verified:
@@ -225,7 +248,7 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
 
 
 def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple[Status, int]:
-    """Return the status of a group of runs without the finished videos that are gone, and the number of those."""
+    """Return the status of a group of runs, and the number of finished videos that are gone, which the status omits."""
     latest = group.runs[0]
     logged = group.provenance
     settings = {**logged.settings, **latest.get_recorded_settings()}
@@ -234,6 +257,27 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     run = replace(latest.settings, verify=verify)
     sink = create_sink(run, cache_listings=True)
     rerun = _Rerun(group, index, sink, provenance, run)
+    videos = _count_settled(report, group, index, rerun)
+    undecided: list[ExpectedVideo] = []
+    num_missing = 0
+    for expected, done in zip(videos, map_concurrently(rerun.skips, videos, rerun.concurrency), strict=True):
+        if not done:
+            undecided.append(expected)
+        elif expected.saved_video is not None and expected.saved_video.is_missing:
+            num_missing += 1
+        else:
+            report.videos += 1
+            report.done += 1
+    _count_by_decision(report, group, rerun, undecided)
+    report.is_total_known &= group.is_total_known(report.videos + num_missing)
+    if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
+        report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
+    report.damaged.sort()
+    return report, num_missing
+
+
+def _count_settled(report: Status, group: RunGroup, index: OutputIndex, rerun: _Rerun) -> list[ExpectedVideo]:
+    """Count the videos that are finished and unchanged at their recorded paths, and return all other videos."""
     videos: list[ExpectedVideo] = []
     output_names: list[str] = []
     for expected in group.iter_videos(index, rerun.skips_in_place):
@@ -245,32 +289,23 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
         else:
             videos.append(expected)
     videos += group.iter_unlogged_videos(index, output_names)
-    others: list[ExpectedVideo] = []
-    unlisted: list[ExpectedVideo] = []
-    num_missing = 0
-    for expected, done in zip(videos, map_concurrently(rerun.skips, videos, rerun.concurrency), strict=True):
-        if not done:
-            (others if expected.is_listed else unlisted).append(expected)
-        elif expected.saved_video is not None and expected.saved_video.is_missing:
-            num_missing += 1
-        else:
-            report.videos += 1
-            report.done += 1
-    for task, action in rerun.decide(others):
+    return videos
+
+
+def _count_by_decision(report: Status, group: RunGroup, rerun: _Rerun, videos: Sequence[ExpectedVideo]) -> None:
+    """Count videos by what a rerun would do. A video in no run's list counts only if it is done or damaged."""
+    listed = [video for video in videos if video.is_listed]
+    unlisted = [video for video in videos if not video.is_listed]
+    for task, action in rerun.decide(listed):
         if action.damage is not None:
             report.damaged.append(action.damage)
-        holder = get_claim_holder(sink, task.name, provenance) if action.verb is Verb.EXTRACT else None
+        holder = rerun.get_holder(task) if action.verb is Verb.EXTRACT else None
         _count_video(report, task, action, holder, group.get_latest_outcome(task.video))
     for task, action in rerun.decide(unlisted):
         if action.damage is not None:
             report.damaged.append(action.damage)
-        if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # the rest is of other settings
+        if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # other outputs have other settings
             _count_video(report, task, action, None, None)
-    report.is_total_known &= group.is_total_known(report.videos + num_missing)
-    if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
-        report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
-    report.damaged.sort()
-    return report, num_missing
 
 
 class _Rerun:
@@ -295,7 +330,7 @@ class _Rerun:
         return is_unchanged_at(output.entry.path, output.entry) and self._passes_skip_rule(output, run)
 
     def skips(self, expected: ExpectedVideo) -> bool:
-        """Decide about a video that the index has found unchanged, moved or deleted, as if it were in place."""
+        """Return whether a rerun would skip an unchanged, moved or deleted video, if it were at its recorded path."""
         if expected.saved_video is None or expected.saved_video.is_changed:
             return False
         for output in expected.outputs:
@@ -303,7 +338,7 @@ class _Rerun:
                 continue
             if self._passes_skip_rule(output, expected.run):
                 return True
-            if expected.saved_video.is_missing or self._source_fps is None:  # or only `decide` knows the frame rate
+            if expected.saved_video.is_missing or self._source_fps is None:  # otherwise `decide` checks the fps
                 saved, extras = output.stored_metadata.source, self._get_extras(expected.run)
                 if decide_by_name(self._sink, output.name, self._provenance, saved, extras).verb is Verb.SKIP:
                     return True
@@ -313,6 +348,9 @@ class _Rerun:
         for extras in self._rules:
             tasks = iter_expected_tasks([one for one in videos if self._get_extras(one.run) == extras], self._index)
             yield from map_concurrently(partial(self._decide_task, extras), tasks, self.concurrency)
+
+    def get_holder(self, task: Task) -> LeaseHolder | None:
+        return get_claim_holder(self._sink, task.name, self._provenance)
 
     def _decide_task(self, extras: ExtraFiles, task: Task) -> tuple[Task, Action]:
         if task.error is not None:
@@ -347,7 +385,8 @@ def _count_video(
         return failure_category(failure_reason(error, task.location), task.location)
 
     report.videos += 1
-    if logged is None and task.error is None and task.packed is None and is_whole_archive(task.video):
+    is_unread = logged is None and task.error is None and task.packed is None
+    if is_unread and is_whole_archive(task.video):  # the archive may hold any number of videos
         report.is_total_known = False
     logged_status = None if logged is None else logged.status
     if task.error is not None:

@@ -64,15 +64,9 @@ def run_and_report(
                 if outcome.status == "done":
                     extracted[outcome.extractor_name] = outcome
                 pending.append(outcome)
-                if len(pending) < len(job.names):
-                    continue
-                if as_json:
-                    for item in pending:
-                        click.echo(dump_json({"event": "outcome", **item.as_json()}), err=True)
-                elif not quiet or not all(map(_is_plain_skip, pending)):
-                    with progress_bar_hidden():
-                        printer.add(pending)
-                pending.clear()
+                if len(pending) == len(job.names):
+                    _report_video(pending, printer, as_json=as_json)
+                    pending.clear()
     except KeyboardInterrupt:
         printer.flush()
         how_to_continue = "no file is half-written. Rerun the same command to continue; unfinished videos start over"
@@ -91,6 +85,17 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+def _report_video(outcomes: Sequence[Outcome], printer: OutcomePrinter, *, as_json: bool) -> None:
+    if as_json:
+        for outcome in outcomes:
+            click.echo(dump_json({"event": "outcome", **outcome.as_json()}), err=True)
+        return
+    if printer.quiet and all(map(_is_plain_skip, outcomes)):
+        return  # nothing would be printed
+    with progress_bar_hidden():
+        printer.add(outcomes)
 
 
 def _is_plain_skip(outcome: Outcome) -> bool:

@@ -134,8 +134,8 @@ class Channel(_Sender):
 class WorkerChannel(_Sender):
     """The worker's end.
 
-    It always reads. Otherwise, a parent that sends a large array and a worker that sends a large result would wait
-    for each other forever.
+    A thread reads continuously. Otherwise, a parent that sends a large array and a worker that sends a large result
+    would wait for each other forever.
     """
 
     def __init__(self, connection: Any) -> None:

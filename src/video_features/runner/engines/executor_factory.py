@@ -47,7 +47,7 @@ def check_engine_output_path(run: RunSettings, root: Location | None) -> None:
 def probing_in_worker(config: WorkerConfig) -> AbstractContextManager[None]:
     """Return a context in which the first worker process loads any model metadata that is not cached yet.
 
-    That takes importing PyTorch, which costs seconds, and which the worker has to do anyway.
+    Loading the metadata imports PyTorch, which takes seconds. The worker has to import PyTorch anyway.
     """
     run = config.run
     if run.engine == "ray" or not run.in_processes:

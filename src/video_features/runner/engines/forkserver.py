@@ -31,7 +31,7 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
 
     Args:
         on_cpu: The models will run on the CPU even if there is a GPU.
-        features: Those of the run, if they are known.
+        features: The run's features, if they are known.
     """
     if get_start_method() != "forkserver":
         return

@@ -36,9 +36,9 @@ class Worker:
 
     Attributes:
         name: For messages.
-        site: What it shares with other workers, and fails together with them: its device, or its machine.
+        site: The worker's device or machine. Workers on the same site tend to fail together.
         undecided: The indices of the tasks that it has failed, and that are being tried elsewhere.
-        strikes: How many tasks that it has failed were no problem for another worker.
+        strikes: The number of tasks that failed on this worker and then succeeded on another worker.
         last_failure: The cause of its latest failure.
     """
 
@@ -110,7 +110,7 @@ class RetryQueue:
     def _rank(self, task: Task, worker: Worker) -> tuple[bool, ...]:
         """Order the workers for a task, best first: untried, then without failures, then on another site."""
         failed_on = self._failed_on.get(task.index)
-        if not failed_on:  # its worker died of another task
+        if not failed_on:  # the task is retried only because another task killed its worker
             return (not worker.takes_new_tasks,)
         is_site_tried = any(other.site == worker.site for other in failed_on)
         return worker in failed_on, worker.num_failures > 0, is_site_tried

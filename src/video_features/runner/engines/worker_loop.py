@@ -87,7 +87,7 @@ class VideoRead:
 
 @dataclass(frozen=True)
 class ComputeProgress:
-    """The progress of the oldest task, while nothing is being decoded. The fields are those of `ReadProgress`."""
+    """The progress of the oldest task, while nothing is being decoded. See `ReadProgress` for the fields."""
 
     seconds: float
     length: float | None

@@ -25,7 +25,7 @@ W = TypeVar("W", bound=Worker)
 
 
 class WorkerPool(ABC, Generic[W]):
-    """An `Executor` that queues tasks for its workers, and retries those that a worker may have failed itself.
+    """An `Executor` that queues tasks for its workers, and retries a failed task if its worker may be at fault.
 
     A worker may die for reasons unrelated to its tasks, so a death counts only against the suspected tasks.
 
@@ -128,7 +128,7 @@ class WorkerPool(ABC, Generic[W]):
                 self._retire(worker)
 
     def _fail(self, worker: W, task: Task, reason: str) -> None:
-        """Fail a task that kills or hangs its workers. That is too costly for other runs to try again."""
+        """Fail a task that kills or hangs its workers. The video is blamed, so concurrent runs do not retry it."""
         error = VideoFeaturesError(reason)
         features = zip(self._config.by_feature, self._config.features, strict=True)
         outcomes = [replace(task.failed_outcome(feature, error, name), fault="video") for name, feature in features]

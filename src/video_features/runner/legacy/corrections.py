@@ -53,9 +53,9 @@ class Correction:
     Attributes:
         revision: The first `REVISION` that has the correction.
         defect: What older releases did, for the warning.
-        applies: Whether it concerns this model with these settings. Must be fast.
-        changes: Whether it changes this output, if that depends on the video.
-        suffixes: Those of the videos that it may concern, if not all.
+        applies: Whether the correction concerns this model with these settings. Must be fast.
+        changes: Whether the correction changes a given output. By default, it changes all outputs of the model.
+        suffixes: The file suffixes of the videos that may be affected. By default, any video may be.
     """
 
     revision: int

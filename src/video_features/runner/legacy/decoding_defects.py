@@ -62,8 +62,7 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
     fps = getattr(track, "fps", None)
     stored_fps = metadata["source"].get("fps")
     if fps is None:  # audio
-        has_wrapped_size = (source.identity.size_bytes or 0) > MAX_WAV_BYTES  # older releases handled these
-        if track.container.format in WAV_LIKE_FORMATS and not track.container.is_local and not has_wrapped_size:
+        if _has_inaccurate_wav_header(source, track):
             return "it trusted an inaccurate audio header"
         is_length_known = track.is_length_stated
     else:
@@ -77,6 +76,13 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
     stored = min(shape[0] for shape in metadata["shapes"].values())
     expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
     return f"{stored} embeddings instead of {expected}" if stored < MIN_STEP_RATIO * expected - 1 else None
+
+
+def _has_inaccurate_wav_header(source: MediaSource, track: Any) -> bool:
+    """Whether the decoder has to replace the header of a WAV file, which older releases trusted."""
+    if (source.identity.size_bytes or 0) > MAX_WAV_BYTES:  # older releases already handled a size field that overflows
+        return False
+    return track.container.format in WAV_LIKE_FORMATS and not track.container.is_local
 
 
 def had_guessed_times(probe: VideoProbe, features: Features) -> bool:

@@ -83,6 +83,7 @@ def uses_padded_tencrop(extractor: Extractor) -> bool:
 
 
 def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
+    """Whether the stored clips end more than half a frame before the video or its time range ends."""
     if features.record["settings"].get("tail") == "pad":
         return False
     with probe.task.open(probe.source_fps) as source:

@@ -42,6 +42,7 @@ def returns_integers(extractor: Extractor) -> bool:
 
 
 def has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
+    """Whether the model's integers may have been too large for the stored dtype to represent exactly."""
     dtype = probe.extractor.settings.dtype
     if dtype == "int8":
         return True
@@ -79,14 +80,14 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
 
 
 def pools_unit_vectors(extractor: Extractor) -> bool:
-    """Older releases normalized the mean only after `normalize_embeddings`."""
+    """Whether unit vectors are averaged. Older releases renormalized the mean only with `normalize_embeddings`."""
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     streams = (stream for stream in extractor.streams if stream.postprocess is not normalize_embeddings)
     return takes_mean and any(stream.is_normalized for stream in streams)
 
 
 def lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
-    """False if every segment had a single embedding, or identical ones."""
+    """Whether a stored mean is not a unit vector. The mean of identical embeddings already has unit length."""
     tolerance = NORM_TOLERANCES[probe.extractor.settings.dtype]
     for key in (stream.key for stream in probe.extractor.streams if stream.is_normalized):
         norms = np.linalg.norm(np.asarray(features.values[key], np.float64), axis=-1)
@@ -138,11 +139,9 @@ def skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
         return False
     with probe.task.open(probe.source_fps) as source:
         pending = deque(_create_samplers(source, probe.extractor, features.record))
-        for sampler in pending:
-            assert sampler.change_filter is not None
-            sampler.change_filter = _DetailDetector(sampler.change_filter.min_change)
+        _install_detail_detectors(pending)
         wanted = build_keyframe_filter(pending) or build_segmented_frame_filter(pending)
-        active: list[VisualSampler] = []
+        active: list[VisualSampler] = []  # the samplers whose segments have begun, and have not ended
         for _, frame in source.samples({probe.extractor.track(source)}, wanted):
             if isinstance(frame, MediaError):
                 raise frame
@@ -164,6 +163,12 @@ def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mappin
     read_frame_times = cache(source.read_frame_times)
     segments = (make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end)
     return [extractor.segment_sampler(source, segment, read_frame_times, has_own_grid=True) for segment in segments]
+
+
+def _install_detail_detectors(samplers: deque[VisualSampler]) -> None:
+    for sampler in samplers:
+        assert sampler.change_filter is not None
+        sampler.change_filter = _DetailDetector(sampler.change_filter.min_change)
 
 
 def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:

@@ -50,7 +50,11 @@ def is_repeatable_custom_model(extractor: Extractor) -> bool:
 
 
 def had_wrong_conversion(video: VideoProbe, stored: Features) -> bool:
-    """A conversion could resize with another filter, or be that of earlier code."""
+    """Whether an output of OpenVINO differs from PyTorch's result.
+
+    An older release's converted model could resize with another filter, or stem from an earlier version of the user's
+    code.
+    """
     if not any(name.startswith("openvino") for name in stored.record.get("runtime", {}).values()):
         return False
     old, new = stored.record["versions"], get_library_versions()
@@ -59,7 +63,10 @@ def had_wrong_conversion(video: VideoProbe, stored: Features) -> bool:
 
 
 def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: float = TOLERANCE) -> bool:
-    """One video answers for all of its frame size, unless the values depended on the batch that they were in."""
+    """Whether recomputing the first time steps gives other values than the stored output has.
+
+    Checks one video per frame size and caches the result, unless the model's outputs depend on the batch.
+    """
     slot = video.extractor.streams[0].vf_model_slot
     if slot.probe is not None and not slot.probe.test_result.is_batch_independent:
         return _compare(video, stored, tolerance)
@@ -73,6 +80,7 @@ def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: floa
 
 
 def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:
+    """Recompute a video's first time steps, and return True if they differ from the stored values."""
     log.info("Checking the %s features that an older release saved for %s", video.extractor.name, video.task.location)
     with video.task.open(video.source_fps) as source:
         current = _extract_first_steps(source, _load_copy(video.extractor))
@@ -87,7 +95,7 @@ def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:
 
 
 def _load_copy(extractor: Extractor) -> Extractor:
-    """Load the models in plain PyTorch, apart from those with which the run may be extracting."""
+    """Return a copy of the extractor with its own models in plain PyTorch, since the run may be using the originals."""
     probe = extractor.streams[0].vf_model_slot.probe
     copied = extractor.changed(
         streams=[_without_loaded_model(stream) for stream in extractor.streams],

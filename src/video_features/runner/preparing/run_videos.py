@@ -89,7 +89,7 @@ class RunVideos:
         return iter_named_tasks(self.videos, self._request, self.folders, self._decider.known, warns=warns)
 
     def list_with_members(self) -> list[Video] | None:
-        """Return the videos, with each archive that has been listed replaced by its members. None for a streamed list."""
+        """Return the videos, with each listed archive replaced by its members. None for a streamed list."""
         if not isinstance(self.videos, list):
             return None
         return expand_listed(self.videos, self._run.pattern)

@@ -25,7 +25,7 @@ CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 
 
 class SourceMatch(Enum):
-    """How a video relates to the one that an output was extracted from."""
+    """How a video relates to the video that an output was extracted from."""
 
     SAME = auto()
     TOUCHED = auto()  # the same path and content, with another modification time
@@ -45,7 +45,7 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
         else:
             match = SourceMatch.TOUCHED if is_same_content(stored, content) else SourceMatch.CHANGED
     elif has_same_state and _is_same_file(path, current.path):
-        # A link keeps its own path, whereas legacy outputs have that of its target.
+        # Outputs record a link's own path, whereas legacy outputs recorded the path of the link's target.
         has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
         is_respelled = fold_name(path) == fold_name(current.path)
         match = SourceMatch.MOVED if has_link or is_respelled else SourceMatch.SAME
@@ -59,7 +59,11 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
 
 
 def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
-    """Without a SHA-256, the name, size, time and samples are enough only for a file that has left its old place."""
+    """Return whether a stored source that has no SHA-256 is the file from which `content` was moved or copied.
+
+    If the stored file is gone, the matching name, size, time and samples suffice. If it still exists, both files are
+    hashed.
+    """
     state = get_file_state(stored.path, stored)
     original = get_fingerprint(stored.path) if state is FileState.PRESENT else None
     if original is None:
@@ -129,20 +133,29 @@ def describe_settings_conflict(
             return None
         cause = parts or "it may read other files or variables, or have random weights"
         return Message("was extracted with a model that gives other results ({})", cause, hints=[CONFLICT_HINTS])
-    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
-    # With other segments, the settings of the feature that finds them, such as `shots.threshold`, follow suit.
-    if "segments" in changed:
-        changed = [key for key in changed if "." not in key]
-    changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
-    if len(changes) > MAX_NAMED_SETTINGS:
-        changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
+    changes = _describe_changed_settings(old, new)
     if parts:
         changes.append(parts)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
 
 
+def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
+    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
+    # Changing `segments` also adds or removes settings such as `shots.threshold`, which need no mention.
+    if "segments" in changed:
+        changed = [key for key in changed if "." not in key]
+    changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
+    if len(changes) > MAX_NAMED_SETTINGS:
+        changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
+    return changes
+
+
 def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
-    """Legacy outputs have no signature. The probe ignores `precision`, but not the other choices of `fast`."""
+    """Return whether a user's model still gives the stored results for fixed inputs. True if that cannot be checked.
+
+    Legacy outputs have no signature. Signatures are also incomparable if `fast` has changed a setting on only one side,
+    except for `precision`, which signatures do not depend on.
+    """
     replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
     if replaced_in_one - {"precision"}:
         return True

@@ -27,7 +27,7 @@ from ...storage.paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
-# A streamed list may have more videos than fit in memory. Copies of the others are extracted again.
+# A streamed list may have more videos than fit in memory. Beyond this limit, copies are extracted again.
 MAX_STREAMED_OUTPUTS = 500_000
 MAX_COPIES = 3  # outputs of one content that are tried, in case some are damaged
 SampleKey = tuple[int | None, str | None, str]  # the size, the sample digest and the time range
@@ -61,7 +61,7 @@ def count_missing(index: OutputIndex, features: Collection[str]) -> int:
 class KnownVideos:
     """The videos in a run's output folder, by path, name and content. The folder is listed on first use.
 
-    The answers are leads, which may be out of date. The update decision checks them.
+    The listing may be out of date, so the update decision checks each result against the files.
 
     Args:
         index: The listing, if the caller already has one.
@@ -93,7 +93,7 @@ class KnownVideos:
         try:
             return open_run_index(self._run, self._features, trusts_folders=not self._run.recursive)
         except VideoFeaturesError as error:
-            if self._run.recursive:  # its names depend on those in the folder
+            if self._run.recursive:  # a recursive run needs the listing to choose free output names
                 raise
             log.warning("%s; renamed and copied videos are extracted again", error)
             assert self._run.output_path is not None
@@ -130,7 +130,11 @@ class KnownVideos:
         return _SourceTables(self.index.videos)
 
     def find_qualified_name(self, task: Task, *, only_if_changed: bool) -> str | None:
-        """Return a name such as `2024/a` or `a.MOV` under which a task's path has outputs, unless it has `a`."""
+        """For a task named `a`, return a longer name under which its path has outputs, such as `2024/a` or `a.MOV`.
+
+        Returns None if the path also has outputs named `a`. With `only_if_changed`, only the outputs of a file that has
+        since been replaced count.
+        """
         if not task.is_local or task.video.id is not None or task.spare_names or self._run.input_root is not None:
             return None
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
@@ -154,10 +158,15 @@ class KnownVideos:
             is_recorded_here = source.metadata.path == fingerprint.identity.address
             if is_recorded_here and is_unchanged(source.metadata, fingerprint) and not source.is_gone:
                 return None
+        return self._find_gone_original(task)
+
+    def _find_gone_original(self, task: Task) -> SavedSource | None:
+        """Return a file with the task's content that has left its path, and is not yet another video's origin."""
+        fingerprint = task.fingerprint
         gone = self._get_gone_sources(_get_task_key(task))
         if not gone:
             return None
-        # Of identical files, the one with the same modification time is the one that was renamed.
+        # A rename keeps the modification time, so among identical files, prefer a file with the same time.
         for key in ((fingerprint.sha256, fingerprint.modified_ns), (fingerprint.sha256, None)):
             candidates = gone.get(key, [])
             while candidates and candidates[-1] in self._moved:
@@ -167,10 +176,10 @@ class KnownVideos:
         return None
 
     def note_move(self, updated_name: str | None, origin: SavedSource | None) -> None:
-        """Note that some outputs have found their video again, so that they are no other video's origin."""
+        """Record that a moved video has been found, so that its old file is not taken for another video's origin."""
         if origin is not None:
             self._moved.add(origin)
-        if updated_name is not None and self._index is not None:  # or it will be listed as it is now
+        if updated_name is not None and self._index is not None:  # a later listing will already show the move
             self._moved.update(source for _, source in self.list_holders(updated_name))
 
     def list_names(self, task: Task, model_label: str) -> list[str]:
@@ -202,7 +211,7 @@ class KnownVideos:
         return {output.entry.key for output in self.index.listing.outputs} - {0}
 
     def _find_gone_sources(self, sample_key: SampleKey) -> dict[Hashable, list[SavedSource]]:
-        """Return the files with a sample that have left their paths, by SHA-256 with their time, and with None."""
+        """Return the files with this sample that are gone, each under (SHA-256, mtime) and under (SHA-256, None)."""
         gone = defaultdict[Hashable, list[SavedSource]](list)
         for source in self._list_sources_with_sample(sample_key):
             if source.is_gone and not source.is_former:

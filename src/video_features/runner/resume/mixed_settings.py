@@ -1,4 +1,4 @@
-"""Warns when a run puts outputs beside those that the same model has computed with other settings."""
+"""Warns when a run puts outputs beside outputs that the same model has computed with other settings."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from .update_decision import Decision, UpdateDecider, Verb
 log = logging.getLogger(__name__)
 
 MAX_SAMPLED_OUTPUTS = 8  # of a folder that the run has no other reason to list, as for URLs and arrays
-# These say where the content is in each video, or in which language, so they may well differ within a dataset.
+# These settings select a track, a region or a language, so they may differ within a dataset.
 PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
 MATCH_HINT = Hint("run again with the saved outputs' settings and {overwrite}", overwrite=True)
 
 
 class _Comparison(NamedTuple):
-    """How the saved outputs of a model compare with a run. `example` describes one that has other settings."""
+    """How the saved outputs of a model compare with a run. `example` describes an output with other settings."""
 
     example: Message | None = None
     num_same: int = 0
@@ -50,6 +50,7 @@ class MixedSettingsNotice:
         self._has_warned = False
 
     def add(self, decision: Decision) -> None:
+        """Before a model's first new output is written, compare the run's settings with the model's saved outputs."""
         overwrites = self._decider.run.overwrite
         for name, action in decision.actions.items():
             if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
@@ -80,6 +81,7 @@ class MixedSettingsNotice:
         log.warning(message.map_text(escape_unprintable))
 
     def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:
+        """Compare an extractor's settings with its saved outputs, or with a sample if the folder is not listed yet."""
         known, run = self._decider.known, self._decider.run
         provenance = self._decider.provenance[name]
         if known is None or run.output_path is None:
@@ -102,7 +104,9 @@ class MixedSettingsNotice:
 def _compare_outputs(
     index: OutputIndex, name: str, provenance: Provenance, exempt: list[str], *, only_existing: bool
 ) -> _Comparison:
-    """The outputs of one run share their kind, so this restores the metadata of one output per kind.
+    """Count the model's outputs that have the run's settings, and the outputs that have other settings.
+
+    Outputs with the same `kind_text` have the same settings, so only one output of each kind is compared.
 
     Args:
         exempt: The settings that may differ.
@@ -126,7 +130,9 @@ def _compare_outputs(
         num_other += len(positions)
         if example is None:
             candidates = (outputs[position] for position in positions)
-            first = next((one for one in candidates if not only_existing or not _is_gone(one)), None)
+            if only_existing:
+                candidates = (output for output in candidates if not _is_gone(output))
+            first = next(candidates, None)
             if first is not None:
                 cause = to_message(difference).cause
                 example = Message("{} features in {}: the output {!r} {}", name, index.name, first.name, cause)
@@ -153,6 +159,6 @@ def _has_segment_table(settings: dict[str, Any]) -> bool:
 
 
 def _without_settings(provenance: Provenance, names: list[str]) -> Provenance:
-    """Also drops them from the settings of the feature that finds the segments, such as `speech.language`."""
+    """Drop the named settings, also where they belong to the segmenting feature, as in `speech.language`."""
     settings = {key: value for key, value in provenance.settings.items() if key.rpartition(".")[2] not in names}
     return replace(provenance, settings=settings)

@@ -41,7 +41,7 @@ class OutputNames:
         folders: The folders among the run's inputs.
         videos: The run's videos. An iterator is not consumed.
         is_list: Whether the videos come from a list file, in which file names may repeat across folders.
-        warns: Whether to report the first listed video whose name a previous run gave to another.
+        warns: Whether to report the first listed video whose name a previous run gave to another video.
     """
 
     def __init__(
@@ -71,19 +71,30 @@ class OutputNames:
         candidates = self._list_candidate_names(task)
         if not candidates:
             return task
-        names = (
-            self._known.list_unchanged_names(task) or self._list_names_at_path(task) or self._list_names_of_alias(task)
-        )
-        if names:
-            name = next((name for name in candidates if name in names), names[0])
-        else:
-            free_names = (name for name in candidates if self._is_free(name, task))
-            name = self._find_legacy_link_name(task, candidates) or next(free_names, candidates[-1])
-            if self._is_list and name != candidates[0]:
-                self._warn_about_taken_name(task, candidates[0], name)
+        name = self._find_existing_name(task, candidates)
+        if name is None:
+            name = self._choose_new_name(task, candidates)
         self._assigned_names.add(name.casefold())
         later = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
         return replace(task, name=name, spare_names=tuple(later))
+
+    def _find_existing_name(self, task: Task, candidates: Sequence[str]) -> str | None:
+        """Return a name under which the task's path already has outputs, preferably one of the candidates."""
+        for list_names in (self._known.list_unchanged_names, self._list_names_at_path, self._list_names_of_alias):
+            names = list_names(task)
+            if names:
+                return next((name for name in candidates if name in names), names[0])
+        return None
+
+    def _choose_new_name(self, task: Task, candidates: Sequence[str]) -> str:
+        """Return the first free candidate, or the last candidate if none is free. A link keeps its legacy name."""
+        name = self._find_legacy_link_name(task, candidates)
+        if name is None:
+            free_names = (candidate for candidate in candidates if self._is_free(candidate, task))
+            name = next(free_names, candidates[-1])
+        if self._is_list and name != candidates[0]:
+            self._warn_about_taken_name(task, candidates[0], name)
+        return name
 
     def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
         if not self._warns or taken.casefold() in self._assigned_names:  # one list may well repeat a file name
@@ -116,7 +127,7 @@ class OutputNames:
         return replace(task, spare_names=(name,))
 
     def _has_outputs_of(self, task: Task, target: Path) -> bool:
-        """Return whether the outputs under one of a task's names are those of a folder, or of a link to it."""
+        """Return whether the outputs under one of a task's names belong to the folder `target`, or to a link to it."""
         for name in self._list_candidate_names(task) or [task.name]:
             for held, source in self._known.list_holders(name):
                 if held == name and canonical_location(source.path) == str(target):
@@ -157,12 +168,13 @@ class OutputNames:
         return None
 
     def _list_candidate_names(self, task: Task) -> list[str]:
-        """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path, or [] if there is no choice."""
+        """Return a task's possible output names in order of preference, or [] if only `task.name` is possible.
+
+        For `videos/2024/a.MOV`, they are `2024/a`, `2024/a.MOV`, and a name with a hash of the entire path.
+        """
         assert task.identity is not None
         if task.packed is not None and self._run.input_root is None:
-            names = [task.name, *list_member_names(task.video, task.identity)[1:]]
-            parent = self._find_parent(get_holding_file(task.video.path)) if self._run.recursive else None
-            return names if parent is None else [(parent / name).as_posix() for name in names]
+            return self._list_archive_member_names(task)
         if is_series_path(task.video.path) and task.identity.is_stills and self._run.input_root is None:
             return self._list_series_names(task, Path(task.identity.address))
         if not self._run.recursive and not self._is_list:
@@ -176,6 +188,12 @@ class OutputNames:
             return list_qualified_names(task.name, task.identity.address)
         return []
 
+    def _list_archive_member_names(self, task: Task) -> list[str]:
+        assert task.identity is not None
+        names = [task.name, *list_member_names(task.video, task.identity)[1:]]
+        parent = self._find_parent(get_holding_file(task.video.path)) if self._run.recursive else None
+        return names if parent is None else [(parent / name).as_posix() for name in names]
+
     def _find_parent(self, path: str) -> PurePosixPath | None:
         """Return the folders that the output names of a file start with, or None if it is in no input folder."""
         for folder in self._folders:
@@ -185,7 +203,7 @@ class OutputNames:
         return None
 
     def _list_series_names(self, task: Task, path: Path) -> list[str]:
-        """Return `walk`, as for the whole folder, then `walk_flow_x`, and a name that depends on the entire path."""
+        """Return the possible names of an image series: `walk` (its folder), `walk_flow_x`, and a name with a hash."""
         name = task.name
         if self._run.recursive and len(self._folders) == 1:
             parent = relative_parent(self._folders[0], str(Path(task.video.path).parent))
@@ -207,7 +225,10 @@ class OutputNames:
         )
 
     def _may_leave_name(self, source: SavedSource) -> bool:
-        """An archive is often moved by copying it, so a copy takes over the name of an original in another folder."""
+        """Return whether a copy may take over a source's output name: the source is gone, or outside the inputs.
+
+        A video collection is often moved by copying, so the original may still exist in another folder.
+        """
         return source.is_gone or not any(Path(source.path).is_relative_to(folder) for folder in self._real_folders)
 
     @cached_property
@@ -216,5 +237,5 @@ class OutputNames:
 
 
 def _may_have_content(task: Task, source: SavedSource) -> bool:
-    """A file that cannot be read now, or has just changed, keeps the name. The update decision looks at it again."""
+    """Return whether a task's file has a source's content, or cannot be read now. The update decision checks again."""
     return is_same_content(source.metadata, task.fingerprint) or task.fingerprint.error is not None

@@ -1,6 +1,6 @@
 """Carries out the actions that need no model: it writes a moved video's new path, or copies an output.
 
-Each is one atomic write under the video's claim, so a kill leaves nothing to repair.
+Each action is one atomic write under the video's claim, so a kill leaves nothing to repair.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _needs_sha256(metadata: OutputMetadata) -> bool:
 
 
 class OutputUpdater:
-    """Settles the features of a video that the output folder already has in some form. The scheduler calls it."""
+    """Carries out the UPDATE and COPY actions for the scheduler, which reuse outputs that are already saved."""
 
     def __init__(self, decider: UpdateDecider) -> None:
         self._decider = decider
@@ -91,7 +91,7 @@ class OutputUpdater:
         return Outcome(task.location, feature, "done", reason, stored, written.files, extractor_name=name)
 
     def _describe_source(self, task: Task, metadata: OutputMetadata, former_paths: Iterable[str]) -> SourceMetadata:
-        """Return the source of an output with the same content as a task's video, as it is now."""
+        """Return an output's source metadata, updated with the current path and fingerprint of the task's video."""
         assert task.identity is not None
         identity = task.identity
         sha256 = self._decider.fingerprints.complete(metadata.source).sha256
@@ -107,7 +107,7 @@ class OutputUpdater:
         )
 
     def remember(self, task: Task, outcomes: Iterable[Outcome]) -> None:
-        """Note a video's finished outputs for its copies, and give those of older releases a fingerprint."""
+        """Record a video's finished outputs so that its copies can reuse them, and fingerprint legacy outputs."""
         if self._decider.known is None or not task.is_local:
             return
         for outcome in outcomes:

@@ -49,42 +49,56 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
                 pending.append(expected)
-        local = []
-        for expected in pending:
-            if is_remote(expected.video.path):  # naming its outputs would take a request
-                yield UnfinishedOutput(expected.video, group.provenance)
-            else:
-                local.append(expected)
-        if local:
-            sink = create_sink(group.runs[0].settings)
-            for task in iter_expected_tasks(local, index):
-                holder = None if task.error else get_claim_holder(sink, task.name, group.provenance)
-                yield UnfinishedOutput(task.video, group.provenance, holder=holder)
+        yield from _iter_pending(index, group, pending)
+
+
+def _iter_pending(index: OutputIndex, group: RunGroup, pending: Sequence[ExpectedVideo]) -> Iterator[UnfinishedOutput]:
+    """Yield the outputs of pending videos. For a local video, include the process that has claimed it, if any."""
+    local = []
+    for expected in pending:
+        if is_remote(expected.video.path):  # naming its outputs would take a request
+            yield UnfinishedOutput(expected.video, group.provenance)
+        else:
+            local.append(expected)
+    if local:
+        sink = create_sink(group.runs[0].settings)
+        for task in iter_expected_tasks(local, index):
+            holder = None if task.error else get_claim_holder(sink, task.name, group.provenance)
+            yield UnfinishedOutput(task.video, group.provenance, holder=holder)
 
 
 def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> Iterator[Task]:
     """Yield the videos where they are now, with the output names that they have or that their runs would give them."""
     by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
-        saved_video = expected.saved_video
-        video = expected.video
-        if not expected.outputs and is_whole_archive(video) and find_sequential_archive(video.path) is not None:
-            name = Path(video.shown).name  # it stands for the videos that no run has reached, and is not read here
-            yield Task(video, 0, name, Identity(name, video.shown, video.shown))
-            continue
-        if expected.outputs and is_redacted(video.path) and split_member_path(video.path) is not None:
-            # Without its query, the archive cannot be opened to name the member.
-            yield Task(video, 0, expected.outputs[0].name, identify(video.path))
-            continue
-        if saved_video is None or not expected.outputs or not saved_video.sources[0].metadata.is_local:
+        task = _create_task_without_naming(expected)
+        if task is None:
             by_run[id(expected.run)].append(expected)
-            continue
-        (task,) = iter_tasks([replace(expected.video, source=saved_video.path)], RunSettings())
-        yield task if task.error else replace(task, name=expected.outputs[0].name)
+        else:
+            yield task
     for group in by_run.values():
         run = group[0].run
         names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders, run.videos or ())
         yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
+
+
+def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
+    """Return a video's task, or None if its output name has to be chosen as its run would choose it."""
+    video, saved_video = expected.video, expected.saved_video
+    if not expected.outputs:
+        if is_whole_archive(video) and find_sequential_archive(video.path) is not None:
+            # One task stands for all members that no run has reached, so that the archive is not read here.
+            name = Path(video.shown).name
+            return Task(video, 0, name, Identity(name, video.shown, video.shown))
+        return None
+    name = expected.outputs[0].name
+    if is_redacted(video.path) and split_member_path(video.path) is not None:
+        # The logged URL lacks its query, so the archive cannot be opened.
+        return Task(video, 0, name, identify(video.path))
+    if saved_video is None or not saved_video.sources[0].metadata.is_local:
+        return None
+    (task,) = iter_tasks([replace(video, source=saved_video.path)], RunSettings())
+    return task if task.error else replace(task, name=name)
 
 
 def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> LeaseHolder | None:

@@ -30,7 +30,7 @@ class PredictedFolder:
     """The listing of a run's output folder, to which decisions are applied in memory.
 
     Attributes:
-        has_outputs: Whether the real folder has any.
+        has_outputs: Whether the real folder has any outputs.
         decider: Decides as the run would. Weights that are not on this machine are assumed to be the saved ones.
     """
 
@@ -39,7 +39,8 @@ class PredictedFolder:
         self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)  # with the model's label
         self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
         has_folder = run.writes_files and run.output_path is not None
-        for output in list_run_outputs(run, features, with_unfinished=True) if has_folder else ():
+        saved_outputs = list_run_outputs(run, features, with_unfinished=True) if has_folder else []
+        for output in saved_outputs:
             self._by_name[output.name, output.model_label].append(output)
             if output.stored_metadata is not None:
                 self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
@@ -69,6 +70,7 @@ class PredictedFolder:
         self.decider.known.note_move(decision.updated_name, decision.origin)
 
     def _write(self, task: Task, extractor: Extractor, action: Action) -> None:
+        """Add the output that an action would write to the listing, and remove the outputs that it would replace."""
         format = find_format(self._run.on_extraction or DEFAULT_FORMAT)
         provenance = self.decider.provenance[extractor.name]
         outputs = self._by_name[task.name, provenance.model_label]

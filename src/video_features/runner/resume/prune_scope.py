@@ -38,7 +38,8 @@ from ...storage.paths.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
 
-MIN_VIDEOS_ON_A_DISK = 20  # an empty folder that held as many, or most of the videos, is taken for a mount point
+# An empty folder counts as the mount point of an unmounted disk if it held this many videos, or most of all videos.
+MIN_VIDEOS_ON_A_DISK = 20
 PathParts = tuple[str, ...]
 
 
@@ -54,21 +55,25 @@ class PruneScope:
         self._unmounted = set[Path]()
 
     def is_gone(self, source: SavedSource) -> bool:
-        """Return whether a scan of the folders would find a file, and it is not there. Each call looks again."""
+        """Return whether a file is missing from a place that the run scans. Each call checks the file system again."""
         if not source.metadata.is_local:
             return False
         member = split_member_path(source.path)
-        if member is not None and os.path.lexists(member.archive):  # whatever it has now: it may be a partial copy
+        if member is not None and os.path.lexists(member.archive):  # the archive may be an incomplete copy
             return False
         state = get_file_state(source.path, source.metadata)
         # Where letter case is ignored, a former spelling still opens the file.
         is_respelled = source.is_former and StoredSpellings().get(source.path) != source.path
         if state is FileState.UNKNOWN or (state is FileState.PRESENT and not is_respelled):
             return False
+        return self._would_be_scanned(source, is_member=member is not None)
+
+    def _would_be_scanned(self, source: SavedSource, *, is_member: bool) -> bool:
+        """Return whether the run's scan covers the place where a missing file was, and its disk is mounted."""
         for root in self._roots:
             for name in self._list_places(source, root):
                 path = Path(get_holding_file(str(root.joinpath(*name))))  # a scan finds a member by its archive
-                if member is not None and os.path.lexists(path):
+                if is_member and os.path.lexists(path):  # the archive has moved with its folder
                     return False
                 coverage = get_scan_coverage(
                     root, path.relative_to(root), self._run.pattern, recursive=self._run.recursive
@@ -107,11 +112,14 @@ class PruneScope:
 
     @cached_property
     def _files_by_size(self) -> dict[int | None, list[str]] | None:
-        """All that is in the folders now, whatever the pattern: a video may have been renamed since the run began."""
+        """The paths of all files and archive members in the folders, by size. None if some cannot be read.
+
+        The run's pattern is ignored, because a video may have been renamed since the run began.
+        """
         by_size = defaultdict[int | None, list[str]](list)
         try:
             for root in self._roots:
-                # One walk misses a file that moves into a folder that it has passed.
+                # Walk twice: a single walk misses a file that is moved into a folder that was already visited.
                 first, second = (_measure_files(root, self._run.output_path) for _ in range(2))
                 for path, size in first.items() | second.items():
                     by_size[size].append(str(path))
@@ -166,7 +174,7 @@ class PruneScope:
     def _find_former_roots(self, root: PathParts) -> dict[PathParts, bool]:
         """Return the folders from which videos have moved to the same place in `root`.
 
-        Each comes with whether it has evidently moved as a whole: it is gone, and most of its videos are in `root`.
+        The value is True if the whole folder has evidently moved: it is gone, and most of its videos are in `root`.
         """
         moved: Counter[PathParts] = Counter()  # the number of videos, by former folder
         folder_paths: dict[PathParts, str] = {}
@@ -234,7 +242,7 @@ def _measure_members(path: Path) -> dict[str, int]:
 
 
 def _is_empty(folder: Path) -> bool:
-    """A folder that cannot be listed counts as empty, which is the answer that keeps outputs."""
+    """A folder that cannot be listed counts as empty, so that its videos' outputs are kept."""
     try:
         with os.scandir(folder) as entries:
             return all(is_system_file(entry.name) for entry in entries)

@@ -1,6 +1,6 @@
-"""The first line of the update decision, for the videos that make up nearly all of a rerun: nothing has changed.
+"""The fast path of the update decision for unchanged videos, which make up nearly all of a rerun.
 
-The catalog has their metadata, so they cost one `stat` per file. Any doubt leaves a video to `decide_by_name`.
+The catalog has their metadata, so they cost one `stat` per file. All other videos go through `decide_by_name`.
 """
 
 from __future__ import annotations

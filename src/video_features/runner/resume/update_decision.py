@@ -21,14 +21,14 @@ again, and carries them out. These invariants hold:
 2. Unknown is not absent: a denied permission, an I/O error or an empty mount point never means missing or damaged.
 3. Replacing or removing needs proof at that moment, not from a listing at the start of the run.
 4. When in doubt, keep the output and compute again.
-5. An unchanged video costs a `stat` of its files, see `UnchangedOutputs`. Only others need the listing of the folder.
+5. An unchanged video costs a `stat` of its files, see `UnchangedOutputs`. Only other videos need a folder listing.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
@@ -41,7 +41,7 @@ from ...inputs.row_columns import list_changed_columns
 from ...inputs.videos import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ...messages import AnyHint, Hint, Message, to_message
-from ...outputs.base import BareArrays, Sink, SinkResult
+from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
@@ -71,6 +71,7 @@ log = logging.getLogger(__name__)
 SKIPPED_WITHOUT_METADATA = Message(
     "outputs exist, without metadata", hints=[Hint("{overwrite} extracts them again", overwrite=True)]
 )
+NO_OUTPUTS = "no outputs yet"
 NO_EXTRAS = ExtraFiles()
 
 
@@ -87,9 +88,9 @@ class Action:
     """What to do about one feature of one video.
 
     Attributes:
-        output: For SKIP and UPDATE, the video's own output. For COPY, the one that is named `original_name`.
+        output: For SKIP and UPDATE, the video's own output. For COPY, the output named `original_name`.
         error: For CONFLICT, why the output must not be written.
-        match: How the video compares with that of the output under its name, if there is one.
+        match: How the video compares with the source of the stored output. None if nothing is stored.
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the action refers to arrays without metadata.
     """
@@ -152,7 +153,7 @@ class UpdateDecider:
 
     Args:
         known: The other videos in the output folder. Without it, only the outputs under a video's name count.
-        provenance: By extractor name. By default that of the extractors, which needs their weights.
+        provenance: By extractor name. By default, the extractors provide it, which requires their weights.
     """
 
     def __init__(
@@ -227,6 +228,7 @@ class UpdateDecider:
         return Decision(task, actions, origin)
 
     def _choose_original(self, task: Task, extractor: Extractor, names: Iterable[str], extract: Action) -> Action:
+        """Return a COPY of the first output among `names` that matches the video and the run, or else `extract`."""
         provenance = self.provenance[extractor.name]
         current = task.source_metadata(self.run.source_fps)
         probe = self.legacy.create_probe(task, extractor)
@@ -237,15 +239,19 @@ class UpdateDecider:
                 if stored is None or not self._is_same_input(stored.metadata.source, task):
                     continue
                 conflict = describe_settings_conflict(stored.metadata, provenance, current)
-                if conflict and task.former_paths and not self.run.overwrite:  # as it would fail under its old name
-                    fallback = Action.conflict(OutputError(conflict))
-                original = None if conflict else stored.open()
+                if conflict:
+                    if task.former_paths and not self.run.overwrite:  # a moved video fails as under its old name
+                        fallback = Action.conflict(OutputError(conflict))
+                    continue
+                original = stored.open()
             except OutputError as error:
                 log.debug("%s: not copying the outputs named %s: %s", task.location, name, error)
                 continue
             if original is not None and not find_legacy_defect(probe, original.features):
-                old_path = task.former_paths[-1] if task.former_paths else None
-                reason = f"moved from {old_path}" if old_path else f"same as {stored.metadata.source.path}"
+                if task.former_paths:
+                    reason = f"moved from {task.former_paths[-1]}"
+                else:
+                    reason = f"same as {stored.metadata.source.path}"
                 return replace(extract, verb=Verb.COPY, reason=reason, output=original, original_name=name)
         return fallback
 
@@ -257,7 +263,10 @@ class UpdateDecider:
 
     @cached_property
     def verifying_sink(self) -> Sink:
-        """Sees what workers have just written. It verifies, so that a copy's checksum never vouches for damage."""
+        """A sink without cached listings, so it finds what workers have just written.
+
+        It verifies checksums, so that a damaged output is never copied and given a new, valid checksum.
+        """
         return create_sink(replace(self.run, verify=True))
 
     def to_outcomes(self, decision: Decision) -> dict[str, Outcome]:
@@ -314,51 +323,119 @@ def decide_by_name(
             arrays always conflict, and legacy outputs are not checked for defects.
         content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
         fingerprints: Has the digests that legacy outputs lack.
-        cells: The other cells of the video's row. By default, those that `source` names are compared, if any.
+        cells: The other cells of the video's row. By default, `source.columns` is compared, if it is set.
     """
-    content = content or source
-    defect_probe = probe if overwrite else None
-    extract = Action(Verb.EXTRACT, "no outputs yet")
+    wanted = _WantedOutput(
+        sink=sink,
+        name=name,
+        provenance=provenance,
+        source=source,
+        extras=extras,
+        overwrite=overwrite,
+        probe=probe,
+        content=content or source,
+        fingerprints=fingerprints,
+        cells=cells,
+    )
     try:
-        if getattr(type(sink), "find", Sink.find) is Sink.find:  # the legacy interface, in which the sink decides
-            finished = cast(Any, sink).existing(name, provenance, source, extras)
-            return _decide_on_finished(finished, SourceMatch.SAME, source, defect_probe) if finished else extract
-        try:
-            stored = sink.find(name, provenance, extras)
-            if stored is None:
-                arrays = None if overwrite else sink.find_bare_arrays(name, provenance)
-                if arrays:
-                    return _decide_on_bare_arrays(arrays, probe)
-            else:
-                saved = fingerprints.complete(stored.metadata.source) if fingerprints else stored.metadata.source
-                match = compare_sources(saved, source, content)
-                if isinstance(content, Fingerprint) and content.error is not None:
-                    return Action.conflict(_explain_unreadable(content))
-                extract = Action(
-                    Verb.EXTRACT, "saved in another format, or without predictions or preview", match=match
-                )
-                conflict = describe_source_conflict(match, saved, source, content)
-                conflict = conflict or describe_settings_conflict(
-                    stored.metadata, provenance, source, overwrite=overwrite
-                )
-                conflict = conflict or _describe_column_conflict(saved, source, cells)
-                if conflict and not overwrite:
-                    return Action.conflict(OutputError(conflict), match=match)
-                if conflict:
-                    extract = replace(extract, reason=Message("overwriting: {}", to_message(conflict).cause))
-                elif finished := stored.open():
-                    return _decide_on_finished(finished, match, saved, defect_probe)
-        except DamagedError as error:
-            extract = replace(extract, reason=error.problem, damage=error.problem)
-        sink.check_name(name, provenance, extras)
+        return wanted.decide()
     except OutputError as error:
-        return Action.conflict(error, damage=extract.damage)
-    return extract
+        return Action.conflict(error)
+
+
+@dataclass(kw_only=True)
+class _WantedOutput:
+    """The output that a run would write. The fields are the arguments of `decide_by_name`."""
+
+    sink: Sink
+    name: str
+    provenance: Provenance
+    source: SourceMetadata
+    extras: ExtraFiles
+    overwrite: bool
+    probe: VideoProbe | None
+    content: Content
+    fingerprints: LegacyFingerprints | None
+    cells: Mapping[str, Any] | None
+
+    def decide(self) -> Action:
+        """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
+        if getattr(type(self.sink), "find", Sink.find) is Sink.find:
+            return self._ask_legacy_sink()
+        try:
+            stored = self.sink.find(self.name, self.provenance, self.extras)
+            if stored is not None:
+                return self._decide_on_stored(stored)
+            if not self.overwrite:
+                arrays = self.sink.find_bare_arrays(self.name, self.provenance)
+                if arrays:
+                    return _decide_on_bare_arrays(arrays, self.probe)
+        except DamagedError as error:
+            return self._extract_if_name_is_valid(error.problem, damage=error.problem)
+        return self._extract_if_name_is_valid(NO_OUTPUTS)
+
+    def _ask_legacy_sink(self) -> Action:
+        """A sink that does not implement `find` compares the stored output itself, in its method `existing`."""
+        finished = cast(Any, self.sink).existing(self.name, self.provenance, self.source, self.extras)
+        if not finished:
+            return Action(Verb.EXTRACT, NO_OUTPUTS)
+        return self._decide_on_finished(finished, SourceMatch.SAME, self.source)
+
+    def _decide_on_stored(self, stored: ExistingOutput) -> Action:
+        """Compare a stored output's video, settings and table cells with the run, and then check its files."""
+        saved = stored.metadata.source
+        if self.fingerprints is not None:
+            saved = self.fingerprints.complete(saved)
+        match = compare_sources(saved, self.source, self.content)
+        if isinstance(self.content, Fingerprint) and self.content.error is not None:
+            return Action.conflict(_explain_unreadable(self.content))
+
+        conflict = describe_source_conflict(match, saved, self.source, self.content)
+        if conflict is None:
+            conflict = describe_settings_conflict(
+                stored.metadata, self.provenance, self.source, overwrite=self.overwrite
+            )
+        if conflict is None:
+            conflict = _describe_column_conflict(saved, self.source, self.cells)
+        if conflict is not None:
+            if self.overwrite:
+                return self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
+            return Action.conflict(OutputError(conflict), match=match)
+
+        try:
+            finished = stored.open()
+            if finished:
+                return self._decide_on_finished(finished, match, saved)
+        except DamagedError as error:
+            return self._extract_if_name_is_valid(error.problem, match, damage=error.problem)
+        return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
+
+    def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
+        """Keep a matching output. `overwrite` replaces it only if it has a legacy defect, so such a run can resume."""
+        if self.overwrite and self.probe is not None:
+            defect = find_legacy_defect(self.probe, finished.features)
+            if defect:
+                return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
+        if match is SourceMatch.MOVED:
+            return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
+        if match is SourceMatch.TOUCHED:
+            return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
+        return Action(Verb.SKIP, ALREADY_EXTRACTED, finished, match=match)
+
+    def _extract_if_name_is_valid(
+        self, reason: str, match: SourceMatch | None = None, *, damage: str | None = None
+    ) -> Action:
+        try:
+            self.sink.check_name(self.name, self.provenance, self.extras)
+        except OutputError as error:
+            return Action.conflict(error, damage=damage)
+        return Action(Verb.EXTRACT, reason, match=match, damage=damage)
 
 
 def _describe_column_conflict(
     saved: SourceMetadata, source: SourceMetadata, cells: Mapping[str, Any] | None
 ) -> str | None:
+    """Return an error message if the table cells that the model has read from the video's row have changed."""
     changed = []
     if cells is not None:
         changed = list_changed_columns(saved.columns, cells)
@@ -378,22 +455,12 @@ def _explain_unreadable(video: Fingerprint) -> Exception:
     return error
 
 
-def _decide_on_finished(
-    finished: SinkResult, match: SourceMatch, saved: SourceMetadata, defect_probe: VideoProbe | None
-) -> Action:
-    """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
-    defect = defect_probe and find_legacy_defect(defect_probe, finished.features)
-    if defect:
-        return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
-    if match is SourceMatch.MOVED:
-        return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
-    if match is SourceMatch.TOUCHED:
-        return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
-    return Action(Verb.SKIP, ALREADY_EXTRACTED, finished, match=match)
-
-
 def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Action:
-    """Decide on arrays without metadata, which an interrupted run or the reference tool has written."""
+    """Decide on arrays without metadata, which an interrupted run or the reference tool has written.
+
+    An interrupted run's arrays (`is_native`) are replaced, unless they contradict this run. The reference tool's arrays
+    count as finished if they match this run. Anything else is a conflict.
+    """
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
     hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS]
@@ -423,7 +490,8 @@ class Removal:
     """The outputs of a file that is gone.
 
     Attributes:
-        gone: The file whose absence is the reason: `source` or, if the video was renamed and then deleted, its last.
+        gone: The file whose absence justifies the removal. It is `source`, unless the video was renamed and then
+            deleted: then it is the file with the video's last name.
         replacements: The outputs that take their place, for the existing files that may have the same content.
     """
 
@@ -443,35 +511,54 @@ class Removal:
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
     """Return the outputs of files that are gone from the scope, except for those that an existing file still needs."""
-    at_path = defaultdict[str, list[SavedSource]](list)
+    sources_by_path = defaultdict[str, list[SavedSource]](list)
     for video in index.videos:
-        at_path[video.path] += [source for source in video.sources if not source.is_former]
-
-    def iter_own_outputs(path: str, content: SourceMetadata) -> Iterator[SavedOutput]:
-        for source in at_path.get(path, ()):
-            if may_be_same_content(source.metadata, content) and source.verified_state is not FileState.REPLACED:
-                yield from source.outputs
+        sources_by_path[video.path] += video.sources
 
     removals = []
     for video in index.videos:
         is_deleted = video.is_missing and scope.is_gone(video.sources[0])
         for source in video.sources:
-            if not is_deleted and not (source.is_former and scope.is_gone(source)):
+            if is_deleted:
+                removal = Removal(source, gone=video.sources[0])
+            elif source.is_former and scope.is_gone(source):  # the video was renamed
+                removal = Removal(source, gone=source)
+            else:
                 continue
-            holders = scope.find_files(source.metadata)
-            if holders is None:
+            copies = scope.find_files(source.metadata)
+            if copies is None:  # the folders cannot be read, so any file may still need these outputs
                 continue
             if not is_deleted:
-                holders.add(video.path)
-            own_outputs = [list(iter_own_outputs(path, source.metadata)) for path in holders]
-            removal = Removal(source, gone=video.sources[0] if is_deleted else source)
-            for output in source.outputs:
-                replacements = [next((own for own in held if can_replace(own, output)), None) for held in own_outputs]
-                if all(replacements):
-                    removal.outputs.append(output)
-                    removal.replacements.extend(filter(None, replacements))
-                else:
-                    log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)
+                copies.add(video.path)
+            _add_replaceable_outputs(
+                removal, [_list_own_outputs(sources_by_path[path], source.metadata) for path in copies]
+            )
             if removal.outputs:
                 removals.append(removal)
     return removals
+
+
+def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:
+    """Of the sources recorded at one path, return the outputs that may belong to this content and are still current."""
+    outputs: list[SavedOutput] = []
+    for source in sources:
+        if source.is_former or not may_be_same_content(source.metadata, content):
+            continue
+        if source.verified_state is not FileState.REPLACED:
+            outputs += source.outputs
+    return outputs
+
+
+def _add_replaceable_outputs(removal: Removal, outputs_by_copy: Sequence[Sequence[SavedOutput]]) -> None:
+    """Add each output of the gone file to the removal, if every existing copy of the file has an equivalent output."""
+    for output in removal.source.outputs:
+        replacements = []
+        for own_outputs in outputs_by_copy:
+            replacement = next((own for own in own_outputs if can_replace(own, output)), None)
+            if replacement is not None:
+                replacements.append(replacement)
+        if len(replacements) == len(outputs_by_copy):
+            removal.outputs.append(output)
+            removal.replacements.extend(replacements)
+        else:
+            log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)

@@ -1,4 +1,4 @@
-"""`OutcomeLog`: a run's view of the run log. It adds the outcomes that are news, and reads those of other runs."""
+"""`OutcomeLog`: a run's view of the run log. It appends new outcomes, and reads the outcomes of other runs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped vi
 
 
 class OutcomeLog:
-    """Without a `run_log`, nothing is logged and nothing is known. Writing methods raise WriteError."""
+    """Without a `run_log`, nothing is logged and lookups find nothing. Methods that write may raise WriteError."""
 
     def __init__(self, decider: UpdateDecider, run_log: RunLog | None, *, is_read_only: bool) -> None:
         self._provenance = decider.provenance
@@ -73,7 +73,7 @@ class OutcomeLog:
             return
         for outcome in outcomes:
             logged = self.get_latest(task, outcome.extractor_name, reread=False)
-            if logged is None or logged.status not in ("done", "skipped"):
+            if not _is_finished(logged):
                 self._append(task, [outcome])
 
     def flush(self) -> None:
@@ -100,16 +100,25 @@ class OutcomeLog:
 
     def _is_logged(self, task: Task, outcome: Outcome) -> bool:
         """Return True if a previous run or another process has logged the same outcome."""
-        if outcome.status == "skipped" and self._run_log is not None and not self._run_log.has_read:
-            return True  # by the run that wrote the outputs
         if outcome.status == "done":
             return False
-        logged = self.get_latest(task, outcome.extractor_name, reread=False)
-        if logged is None or outcome.status != "skipped" or logged.status not in ("done", "skipped"):
-            logged = self.get_latest(task, outcome.extractor_name)
+        if outcome.status == "skipped":
+            return self._is_skip_logged(task, outcome)
+        logged = self.get_latest(task, outcome.extractor_name)
         if logged is None:
             return False
-        if outcome.status == "skipped":
-            return logged.status in ("done", "skipped") and not self._legacy_audit.needs_audit(task, outcome)
         is_same = logged.status == outcome.status and logged.reason == outcome.reason
         return is_same and (logged.is_new or outcome.status == NOT_APPLICABLE)
+
+    def _is_skip_logged(self, task: Task, outcome: Outcome) -> bool:
+        """A skip needs no entry if the log shows the output as finished, unless the entry records a legacy audit."""
+        if self._run_log is not None and not self._run_log.has_read:
+            return True  # by the run that wrote the outputs
+        logged = self.get_latest(task, outcome.extractor_name, reread=False)
+        if not _is_finished(logged):
+            logged = self.get_latest(task, outcome.extractor_name, reread=True)
+        return _is_finished(logged) and not self._legacy_audit.needs_audit(task, outcome)
+
+
+def _is_finished(logged: LoggedOutcome | None) -> bool:
+    return logged is not None and logged.status in ("done", "skipped")

@@ -31,7 +31,7 @@ class TaskClaims:
     """Without a `manager`, every claim succeeds: other processes that write to the same folder are ignored.
 
     Attributes:
-        shares_folder: Whether a claim of another process was met.
+        shares_folder: Whether this run has found another process's claim.
         busy_archives: The sequential archives that other processes were reading.
     """
 
@@ -121,7 +121,7 @@ class TaskClaims:
             yield task
 
     def take_released(self, *, polls: bool) -> Iterator[Task]:
-        """Yield the tasks that other processes have logged as done and, by polling, those that they no longer hold."""
+        """Yield the set-aside tasks that are logged as done. With `polls`, also yield tasks whose claims are gone."""
         live_claims = None
         if polls and self._manager is not None:
             live_claims = self._manager.poll()
@@ -160,7 +160,7 @@ class TaskClaims:
             self._manager.close()
 
     def _warn_on_bucket_mount(self) -> None:
-        """Each machine has its own cached view of such a mount, so no job could ever notice another."""
+        """Warn if the output folder is a mounted bucket: each machine caches its own view, and misses other claims."""
         root = self._decider.sink.root
         if not isinstance(root, Path) or self._decider.run.shard:
             return

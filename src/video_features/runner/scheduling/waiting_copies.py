@@ -44,7 +44,7 @@ class WaitingCopies:
         return self._queues[key].popleft()
 
     def _find_similar(self, task: Task, others: Iterable[Task]) -> Task | None:
-        """Another video is read only if it has the task's size."""
+        """Return a task among `others` that may have the same content. Only videos of the same size are read."""
         for other in others:
             is_candidate = other.index not in self._keys and other.fingerprint.size_bytes == task.fingerprint.size_bytes
             if is_candidate and _get_key(other) == _get_key(task):

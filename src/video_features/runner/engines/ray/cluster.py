@@ -42,15 +42,8 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
     sigterm_handler = signal.getsignal(signal.SIGTERM)
     auth_error = getattr(ray.exceptions, "AuthenticationError", ())  # added in Ray 2.52
     try:
-        if address is None:
-            try:
-                ray.init("auto", **QUIET_INIT_OPTIONS)
-            except auth_error:  # a ConnectionError since Ray 2.61, but a cluster exists: do not start another
-                raise
-            except ConnectionError as error:
-                if error.__cause__ is not None:  # Ray found a cluster, but it does not respond
-                    log.warning("%s; starting one on this machine for this run", one_line_message(error))
-                address = "local"
+        if address is None and not _join_running_cluster(ray, auth_error):
+            address = "local"
         if address is not None:
             options = {"include_dashboard": False} if address == "local" else {}
             ray.init(address, **QUIET_INIT_OPTIONS, **options)
@@ -85,6 +78,19 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
     finally:
         if threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, sigterm_handler)  # Ray's handler exits immediately, leaving partial files
+    return True
+
+
+def _join_running_cluster(ray: Any, auth_error: Any) -> bool:
+    """Connect to a cluster that Ray discovers. Returns False if there is no cluster, or if it does not respond."""
+    try:
+        ray.init("auto", **QUIET_INIT_OPTIONS)
+    except auth_error:  # a ConnectionError since Ray 2.61, but a cluster exists: do not start another
+        raise
+    except ConnectionError as error:
+        if error.__cause__ is not None:  # Ray found a cluster, but it does not respond
+            log.warning("%s; starting one on this machine for this run", one_line_message(error))
+        return False
     return True
 
 

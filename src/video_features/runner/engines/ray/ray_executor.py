@@ -1,7 +1,7 @@
 """Runs tasks on a Ray cluster.
 
 Ray places the workers, restarts them when they or their machines die, and reports lost calls. This module assigns tasks
-in bundles, and reassigns those of a lost worker. Only tasks and outcomes cross the network: each worker decodes,
+in bundles, and reassigns a lost worker's tasks. Only tasks and outcomes cross the network: each worker decodes,
 computes and writes by itself.
 """
 
@@ -112,7 +112,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
     def _assign(self) -> None:
         """Assign bundles to free workers, and scale up if tasks remain."""
         usable = self._list_usable_workers() if self._retries else []
-        for worker in reversed(self._free.copy()):  # the others may stay idle for long enough to be stopped
+        for worker in reversed(self._free.copy()):  # most recently used first, so that surplus workers can time out
             if not self._retries and not self._waiting:
                 break
             worker.bundle = self._take_bundle(worker, usable)
@@ -134,7 +134,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         return [self._waiting.popleft() for _ in range(min(share, size))]
 
     def _list_usable_workers(self) -> list[WorkerHandle]:
-        """Return the workers that have started, and those that probably will: a sick one is often ready first."""
+        """Return the workers that have started or probably will start, since a faulty worker is often ready first."""
         ready = [worker for worker in self._workers if worker.is_ready]
         recently = time.monotonic() - MAX_START_SECONDS
         starting = [worker for worker in self._workers if not worker.is_ready and worker.requested_at > recently]
@@ -218,6 +218,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
                 self._handle(self._results.get(timeout=0))
 
     def _handle(self, result: CallResult) -> None:
+        """Handle a worker's reply, or the error with which Ray reports that the worker has failed or died."""
         worker = result.worker
         if worker not in self._workers:  # it was retired during the call
             return
@@ -249,7 +250,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             self._log_relay.log(worker.name, entry)
         for task, outcomes in zip(worker.bundle, done.outcomes, strict=True):
             self._handle_outcomes(worker, task, outcomes)
-        if not worker.num_failures:  # a sick worker is fast
+        if not worker.num_failures:  # failures are fast, and would distort the average
             self._seconds_per_task = (self._seconds_per_task + done.elapsed_seconds / len(worker.bundle)) / 2
         worker.bundle = []
         self._set_free(worker)
