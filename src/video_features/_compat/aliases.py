@@ -287,6 +287,7 @@ MOVED_MODULES = {
     "runner.cut.transcoding": "cutting.transcoding",
     "runner.engines.messages": "runner.engines.worker_loop",
     "runner.engines.worker_process": "runner.engines.process_executor",
+    "runner.health": "runner.scheduling.health",
     "runner.resume.decision": "runner.resume.update_decision",
     "runner.resume.legacy_audit": "runner.legacy.audit",
     "runner.resume.legacy_decoding": "runner.legacy.corrections",

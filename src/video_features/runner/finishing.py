@@ -6,10 +6,7 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
-from ..errors import (
-    VideoFeaturesError,
-    pluralize,
-)
+from ..errors import VideoFeaturesError, pluralize
 from ..outputs.provenance import OutputMetadata
 from ..results import Outcome
 from ..runtimes.openvino_cache import OpenVinoCache

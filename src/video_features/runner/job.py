@@ -7,9 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from .._utils.hints import can_follow
-from ..errors import (
-    OutputError,
-)
+from ..errors import OutputError
 from ..messages import Hint, Message
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.readers.caching.catalog import open_catalog

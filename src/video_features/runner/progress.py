@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from tqdm import TqdmWarning, tqdm
 
 from ..errors import escape_unprintable
-from ..inputs.videos import Task
+from ..inputs.tasks import Task
 from ..results import Outcome, format_realtime_factor
 from .engines.base import Observer
 

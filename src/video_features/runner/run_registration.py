@@ -6,14 +6,10 @@ import logging
 from dataclasses import replace
 from pathlib import Path
 
-from ..errors import (
-    WriteError,
-)
+from ..errors import WriteError
 from ..extraction import Extractor
 from ..media.video_spec import Video
-from ..models.loading import (
-    with_absolute_paths,
-)
+from ..models.loading import with_absolute_paths
 from ..outputs.run_log import RunMetadata
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot

@@ -12,16 +12,16 @@ from functools import cache
 from typing import NamedTuple
 
 from ..errors import WriteError
-from ..inputs.videos import ArchiveTasks, Task, flatten_tasks
+from ..inputs.tasks import ArchiveTasks, Task, flatten_tasks
 from ..outputs.file_sink import FileSink
 from ..outputs.run_log import RunLog
 from ..results import NOT_APPLICABLE, Outcome
 from ..storage.concurrency import map_concurrently
 from ..storage.locks.claims import ClaimManager
 from .engines.base import Completed, Executor, Observer
-from .health import RunHealth
 from .resume.output_updater import OutputUpdater
 from .resume.update_decision import Decision, UpdateDecider, Verb
+from .scheduling.health import RunHealth
 from .scheduling.outcome_log import OutcomeLog
 from .scheduling.outcome_order import OutcomeOrder
 from .scheduling.task_claims import TaskClaims

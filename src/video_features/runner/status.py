@@ -27,7 +27,7 @@ from ..errors import (
     pluralize,
 )
 from ..inputs.scanning.archive_scan import is_whole_archive
-from ..inputs.videos import Task
+from ..inputs.tasks import Task
 from ..messages import Message, Setting
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from ...errors import strip_location
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...results import Outcome
 
 MAX_STRIKES = 3

@@ -29,7 +29,7 @@ from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
 from ...errors import UnexpectedError, VideoFeaturesError, escape_unprintable, format_exception
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
 from ...runtimes.devices import Device, available_devices, choose_device, describe_device

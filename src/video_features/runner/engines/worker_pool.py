@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import ClassVar, Generic, TypeVar
 
 from ...errors import VideoFeaturesError
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...messages import Message
 from ...results import Outcome
 from ..video_processor import WorkerConfig

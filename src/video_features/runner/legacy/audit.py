@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from ...errors import escape_unprintable
 from ...extraction import Extractor
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...messages import Hint, Message, to_message
 from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION, Provenance
 from ...outputs.run_log import LoggedOutcome, RunLog

@@ -7,7 +7,7 @@ import os
 
 from ..._utils.logs import log_and_ignore
 from ...extraction import Extractor
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...messages import Message
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Features

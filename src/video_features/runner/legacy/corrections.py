@@ -8,10 +8,7 @@ from typing import Any
 
 from ...extraction import Extractor
 from ...messages import Message
-from ...outputs.legacy_revisions import (
-    PWC_WARP_REVISION,
-    PYTORCH_I3D_REVISION,
-)
+from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
 from .decoding_defects import had_guessed_times

@@ -9,7 +9,7 @@ from typing import Any
 from ...errors import MediaError, failure_reason
 from ...extraction import Extractor
 from ...extraction.stream import count_embeddings
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
 from ...outputs.provenance import DECODER_VERSION
 from ...results import Features

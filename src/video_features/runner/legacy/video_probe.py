@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ...extraction import Extractor
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 
 
 @dataclass(frozen=True)

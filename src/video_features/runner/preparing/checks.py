@@ -6,17 +6,12 @@ import glob
 import os
 from collections.abc import Iterable, Sequence
 
-from ...errors import (
-    MediaError,
-    SettingsError,
-)
+from ...errors import MediaError, SettingsError
 from ...extraction import Extractor
 from ...extraction.extractor import has_local_weights
 from ...extraction.stream import list_outputs
 from ...inputs.similar_files import FileSuggester
-from ...inputs.videos import (
-    VideoInputs,
-)
+from ...inputs.videos import VideoInputs
 from ...media import identify
 from ...media.sources.source_paths import source_exists
 from ...messages import Hint, Message, Setting, to_message

@@ -12,18 +12,12 @@ from pathlib import Path
 
 from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.signals import raise_on_interrupt
-from ...errors import (
-    escape_unprintable,
-)
+from ...errors import escape_unprintable
 from ...extraction import Extractor
-from ...inputs.videos import (
-    flatten_tasks,
-)
+from ...inputs.tasks import flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint
-from ...models.loading import (
-    warn_without_classes,
-)
+from ...models.loading import warn_without_classes
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.run_log import RunLog

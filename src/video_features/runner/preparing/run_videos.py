@@ -6,9 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import tee
 
-from ...errors import (
-    SettingsError,
-)
+from ...errors import SettingsError
 from ...inputs.ignored_columns import IgnoredColumnCheck
 from ...inputs.row_columns import UnknownCells
 from ...inputs.scanning.archive_scan import (
@@ -18,26 +16,13 @@ from ...inputs.scanning.archive_scan import (
     is_whole_archive,
     sort_by_archive,
 )
+from ...inputs.tasks import ArchiveTasks, Task, iter_task_groups, select_shard
 from ...inputs.video_lists import check_distinct_rows
-from ...inputs.videos import (
-    ArchiveTasks,
-    Task,
-    collect_videos,
-    iter_task_groups,
-    iter_videos,
-    list_given_folders,
-    list_given_paths,
-    select_shard,
-)
-from ...media.sources.image_folders import VIDEO_SUFFIXES
+from ...inputs.videos import collect_videos, iter_videos, list_given_folders, list_given_paths
+from ...media.file_kinds import VIDEO_SUFFIXES
 from ...media.video_spec import Video
 from ...messages import Message
-from ...models.loading import (
-    check_segment_tables,
-    get_label_files,
-    has_several_videos,
-    match_labels_by_stem,
-)
+from ...models.loading import check_segment_tables, get_label_files, has_several_videos, match_labels_by_stem
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from ...settings import RunSettings

@@ -10,7 +10,7 @@ from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property, lru_cache
 
 from ...errors import VideoFeaturesError, is_access_error
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
 from ...models import registry

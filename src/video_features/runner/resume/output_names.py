@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ...errors import escape_unprintable
-from ...inputs.videos import Task, get_output_name, list_member_names
+from ...inputs.tasks import Task, get_output_name, list_member_names
 from ...media.identification.fingerprint import is_same_content
 from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD

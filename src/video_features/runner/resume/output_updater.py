@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 from ...errors import OutputError, WriteError, escape_unprintable
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...media.identification.fingerprint import reads_most_of_file
 from ...outputs.base import write_copy
 from ...outputs.file_names import OutputPaths

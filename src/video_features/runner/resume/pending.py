@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ...errors import strip_location
 from ...inputs.scanning.archive_scan import find_sequential_archive, is_whole_archive
-from ...inputs.videos import Task, iter_tasks
+from ...inputs.tasks import Task, iter_tasks
 from ...media import Identity, identify
 from ...media.video_spec import Video
 from ...outputs.base import Sink

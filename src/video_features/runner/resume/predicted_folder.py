@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from ...errors import OutputError
 from ...extraction import Extractor
 from ...extraction.extractor import has_local_weights
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...outputs.base import NullSink
 from ...outputs.file_names import ExtraFiles
 from ...outputs.formats import DatasetFormat, Format, find_format

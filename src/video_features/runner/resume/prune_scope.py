@@ -15,7 +15,7 @@ from ...errors import MediaError, escape_unprintable, pluralize
 from ...inputs.scanning.folder_walk import FolderWalk, Glob, get_scan_coverage
 from ...inputs.scanning.selection import is_plain_table, may_hold_videos
 from ...media.archives.archive import open_archive
-from ...media.sources.image_folders import IMAGE_SUFFIXES
+from ...media.file_kinds import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import (
@@ -28,12 +28,7 @@ from ...outputs.readers.videos.saved_videos import (
 )
 from ...settings import RunSettings
 from ...storage.paths.locations import Location, is_system_file
-from ...storage.paths.member_paths import (
-    get_holding_file,
-    is_archive,
-    split_member_path,
-    without_later_parts,
-)
+from ...storage.paths.member_paths import get_holding_file, is_archive, split_member_path, without_later_parts
 from ...storage.paths.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)

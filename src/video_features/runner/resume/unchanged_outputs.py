@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
 from ...inputs.row_columns import list_changed_columns
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles

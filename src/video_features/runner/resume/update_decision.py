@@ -38,7 +38,7 @@ from typing import Any, cast
 from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
 from ...extraction import Extractor
 from ...inputs.row_columns import list_changed_columns
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import closing
 from typing import Any
 
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 from ...outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ...results import NOT_APPLICABLE, Outcome
 from ..legacy import LegacyOutputAudit

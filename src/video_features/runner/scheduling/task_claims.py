@@ -10,7 +10,7 @@ from itertools import product
 from pathlib import Path
 
 from ...errors import pluralize
-from ...inputs.videos import ArchiveTasks, Task, flatten_tasks
+from ...inputs.tasks import ArchiveTasks, Task, flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint, Message
 from ...storage.atomic_write import short_hash

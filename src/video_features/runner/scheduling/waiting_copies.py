@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable, Iterable
 
-from ...inputs.videos import Task
+from ...inputs.tasks import Task
 
 
 class WaitingCopies:

@@ -21,7 +21,7 @@ from typing import Any
 from ...._utils.logs import is_verbose, log_traceback
 from ...._utils.message_queue import MessageQueue
 from ....errors import VideoFeaturesError, escape_unprintable
-from ....inputs.videos import Task
+from ....inputs.tasks import Task
 from ....messages import Message, to_message
 from ...video_processor import WorkerConfig
 from ..base import SHUTDOWN_SECONDS, Observer

@@ -9,13 +9,13 @@ import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
-from ..errors import MediaError, UnexpectedError, VideoFeaturesError, escape_unprintable
-from ..inputs.videos import Task
-from ..messages import Message
-from ..outputs.provenance import Provenance
-from ..outputs.run_log import LoggedOutcome, RunLog
-from ..results import Outcome
-from .engines.retries import MAX_STRIKES, describe_cause, may_be_workers_fault
+from ...errors import MediaError, UnexpectedError, VideoFeaturesError, escape_unprintable
+from ...inputs.tasks import Task
+from ...messages import Message
+from ...outputs.provenance import Provenance
+from ...outputs.run_log import LoggedOutcome, RunLog
+from ...results import Outcome
+from ..engines.retries import MAX_STRIKES, describe_cause, may_be_workers_fault
 
 log = logging.getLogger(__name__)
 
