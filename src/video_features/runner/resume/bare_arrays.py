@@ -10,7 +10,7 @@ from ...extraction.stream import count_embeddings, list_outputs
 from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...messages import Message, Setting
 from ...results import Features
-from ..legacy import VideoProbe
+from .video_probe import VideoProbe
 
 HEADER_TOLERANCE = 0.05  # headers and re-encoded videos may be off by a few frames
 REQUESTED_FPS_TOLERANCE = 1e-3

@@ -1,0 +1,3 @@
+"""Re-exports `VideoProbe` for `bare_arrays`."""
+
+from ..legacy import VideoProbe as VideoProbe
