@@ -44,10 +44,10 @@ PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
 UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that `infer_shapes` replaces
 
-# Fields of earlier releases. The removed ones, here with their defaults, are now methods.
+# Fields of earlier releases. The removed fields, listed with their defaults, are now methods.
 RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
 REMOVED_FIELDS = {"margin": 0, "usual_length": None, "generate": None, "collate_at": None}
-# These are now `vf_structure` and `vf_parts`, unless a plug-in has its own.
+# `structure` and `parts` are now `vf_structure` and `vf_parts`, unless a plug-in has its own fields of these names.
 LEGACY_DEFAULTS: dict[str, Any] = {**REMOVED_FIELDS, "structure": ModelStructure(), "parts": {}}
 
 T = TypeVar("T")
@@ -100,7 +100,7 @@ class _Inferred(int):
 
 
 class StreamFields(TypedDict, total=False):
-    """Arguments of `Stream`, which documents them. The classes of a model family each contribute some."""
+    """The arguments of `Stream`, which are documented there. Each class of a model family contributes some of them."""
 
     key: str
     model: str
@@ -154,9 +154,9 @@ class Stream:
         vf_structure: What the settings `pool`, `layers` and `modules` need to know about the model.
         embedding_shape: The shape of one embedding, per crop. For frame-sized outputs such as optical flow, a function
             of the video's height and width, which raises MediaError for an unsupported size.
-        vf_parts: If one forward pass computes several arrays, the key and embedding shape of each. Until they are
-            stored, they travel as one vector: flattened and concatenated.
-        vf_integer_dtypes: The dtype of each array that has integers, by key. They travel as float64.
+        vf_parts: If one forward pass computes several arrays, the key and embedding shape of each. The arrays are
+            flattened and concatenated into one vector until they are stored.
+        vf_integer_dtypes: The dtype of each array that has integers, by key. Until stored, the values are float64.
         preprocess: Maps one item to an array, whose shape must not change within a video. It gets a frame (uint8
             (H, W, 3) RGB), an audio excerpt (float32 (n,)), a pair of both, or an embedding. Must be thread-safe.
         crops: Crops per frame. With several, `preprocess` returns (crops, …), each crop is a separate model input,
@@ -264,7 +264,7 @@ class Stream:
         return np.zeros((0, *shape), self.dtype)
 
     def chain(self) -> list[Stream]:
-        """Return the streams that this one depends on in the order of computation, followed by this one."""
+        """Return the streams that this stream depends on, in the order of computation, followed by this stream."""
         return [*self.over.chain(), self] if self.over else [self]
 
     @property
@@ -305,7 +305,7 @@ class Stream:
         return type(self).generate_embeddings is not Stream.generate_embeddings
 
     def create_chain(self, sampler: Any) -> Chain | None:
-        """Return what computes a time range without a model, or None to run the models of `chain`."""
+        """Return a `Chain` that computes a time range without a model, or None to run the models of `chain`."""
         return None
 
     def get_max_batch_size(self, window_bytes: int) -> int:
@@ -367,7 +367,8 @@ class Stream:
         """Return the minimum number of frames or excerpts for one embedding, optionally assuming a padded tail."""
         required = 1
         for stream in reversed(self.chain()):
-            if stream.window.tail == "drop" and not (padded and stream is self):
+            is_padded = stream.window.tail != "drop" or (padded and stream is self)
+            if not is_padded:
                 required = (required - 1) * stream.window.step + stream.window.size - stream.window.spare
         return required
 
@@ -411,7 +412,7 @@ def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
 def copy_with(original: T, changes: Mapping[str, Any]) -> T:
     """Return a shallow copy with some attributes replaced. Raises TypeError for an unknown name.
 
-    No constructor runs: that of a plug-in's subclass may take other arguments, or wrap a field a second time.
+    No constructor runs: the constructor of a plug-in's subclass may take other arguments, or wrap a field twice.
     """
     for name in changes:
         if name not in vars(original) and not hasattr(type(original), name):
@@ -457,7 +458,11 @@ def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> lis
 
 
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
-    """Raise MediaError if `count` frames or audio samples yield no embedding. `where` replaces the range in it."""
+    """Raise MediaError if `count` frames or audio samples yield no embedding.
+
+    Args:
+        where: Describes the time range in the message. By default, the message names the sampler's segment.
+    """
     if count_embeddings(streams, sampler, count):
         return
 

@@ -1,4 +1,4 @@
-"""Lets a model stand for its feature.
+"""Finds the feature that runs a model, so that users can give a model's name in place of a feature.
 
 siglip                   a name in `model_catalog`          → hf_image, google/siglip-base-patch16-224
 resnet50.a1_in1k         a name that a family lists         → timm
@@ -24,6 +24,7 @@ from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..messages import ALIASES
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
+from ..settings import FeatureSettings
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
 from ..settings.validation import find_close_names, unknown_name_message
@@ -70,11 +71,11 @@ def format_config_command(selections: Mapping[str, Selection]) -> str:
 def resolve_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], base: Container[str] = ()
 ) -> dict[str, Any]:
-    """Return the settings as `address_settings` does, and add those that select the models.
+    """Return the settings as `address_settings` does, and add the settings that select the models.
 
     Args:
-        base: The keys of a config file or recipe that the result will override. A model that it gives to one of the
-            names, as in `siglip.model_name`, is not replaced with that name's default.
+        base: The keys of a config file or recipe that the result will override. If the file chooses a model for a
+            name, as with `siglip.model_name`, the name's default model does not replace that choice.
     """
     resolved = address_settings(selections, settings)
     for name, (feature, model) in selections.items():
@@ -116,14 +117,12 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
 
 
 def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> dict[str, Any]:
-    """Rename `model`, `fps` and `colors` to the settings that their options set, unless a feature has such a one."""
+    """Rename `model`, `fps` and `colors` to the settings that they stand for, unless a feature uses that name."""
     classes = [registry.family(feature).Settings for feature in features]
     taken = {name for cls in classes for name in get_setting_names(cls)}
-    model_settings = [get_model_setting(cls) for cls in classes]  # such as RAFT's `finetuned_on`
-    model_setting = "model_name"
+    targets = {ALIASES["model_name"]: "model_name"}
     if "model_name" not in taken:
-        model_setting = next((name for name in model_settings if name), "model_name")
-    targets = {ALIASES["model_name"]: model_setting}
+        targets[ALIASES["model_name"]] = _find_model_setting(classes)
     targets |= {ALIASES[setting]: setting for setting in ("extraction_fps", "colours")}
     resolved = {}
     for key, value in settings.items():
@@ -132,6 +131,14 @@ def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> di
             raise SettingsError(f"{key} and {name} are the same setting: give only one of them")
         resolved[name] = value
     return resolved
+
+
+def _find_model_setting(classes: Iterable[type[FeatureSettings]]) -> str:
+    """Return the first setting of these classes that selects a model, such as RAFT's `finetuned_on`."""
+    for cls in classes:
+        if name := get_model_setting(cls):
+            return name
+    return "model_name"
 
 
 def resolve_feature(name: str, model: str | None) -> Selection:
@@ -143,7 +150,7 @@ def resolve_feature(name: str, model: str | None) -> Selection:
 
 
 def list_selected(selections: Mapping[str, Selection]) -> list[str]:
-    """Return the names from which `select_all` selects the same again."""
+    """Return the names that reproduce these selections when they are passed to `select_all`."""
     return [feature if isinstance(feature, CustomFeature) else name for name, (feature, _) in selections.items()]
 
 
@@ -201,19 +208,25 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
             if model and feature in HUB_FEATURES:
                 _raise_if_misspelled(model, registry.family(feature).list_models(), error)
             raise
-        option = f" {preferred_option('model_name')} {shell_quote(intended.model)}" if intended.model else ""
-        paths = " PATH…" if command == "extract" else ""
-        close = find_close_names(str(model), registry.family(feature).list_models())
-        message = (
-            f"{model} is not a model of {feature}: use `video-features {command} {intended.feature}{option}{paths}`"
-        )
-        if close:
-            message += f", or did you mean {close[0]}?"
-        raise SettingsError(message) from error
+        raise SettingsError(_describe_wrong_feature(feature, str(model), intended, command)) from error
+
+
+def _describe_wrong_feature(feature: str, model: str, intended: Selection, command: str) -> str:
+    option = f" {preferred_option('model_name')} {shell_quote(intended.model)}" if intended.model else ""
+    paths = " PATH…" if command == "extract" else ""
+    message = f"{model} is not a model of {feature}: use `video-features {command} {intended.feature}{option}{paths}`"
+    close = find_close_names(model, registry.family(feature).list_models())
+    if close:
+        message += f", or did you mean {close[0]}?"
+    return message
 
 
 def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
-    """Return what `model` stands for, if that is not a model of `feature`. The Hub is asked only if it `is_unknown`."""
+    """Return what `model` stands for, unless it is a model of `feature`.
+
+    Args:
+        is_unknown: Whether `feature` has rejected the name. Only then is the name looked up on the Hub.
+    """
     with log_and_ignore(VideoFeaturesError, log, "No other feature has %s", model):
         listed = registry.family(feature).list_models()
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
@@ -279,14 +292,21 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
         return Selection("timm", name)
     if name.isalpha() or not name or is_input_path(name):  # a misspelled feature must not import PyTorch
         return None
+    if listed := _find_listed_model(name):
+        return listed
+    if use_hub and "/" in name and is_hub_name(name):
+        return _select_repository(name)
+    return None
+
+
+def _find_listed_model(name: str) -> Selection | None:
+    """Look a name up in the families' lists of models. It may have a Hub revision after `@`, or the prefix `timm/`."""
     if owners := _find_owners(name.partition("@")[0], HUB_FEATURES):
         return Selection(owners[0], name)
     if name.startswith("timm/") and _find_owners(name.removeprefix("timm/"), ["timm"]):
         return Selection("timm", name.removeprefix("timm/"))
     if owners := _find_owners(name, registry.names()):
         return Selection(_choose_owner(name, owners), name)
-    if use_hub and "/" in name and is_hub_name(name):
-        return _select_repository(name)
     return None
 
 
@@ -303,7 +323,7 @@ def _find_owners(model: str, features: Iterable[str]) -> list[str]:
 
 
 def _choose_owner(model: str, owners: list[str]) -> str:
-    """Prefer the feature that the model is named after: resnet18 is resnet's, although timm has one too."""
+    """Prefer the feature that the model is named after: resnet18 selects resnet, although timm lists it too."""
     candidates = [feature for feature in owners if model.startswith(feature)] or owners
     if len(candidates) > 1:
         choices = " or ".join(f"`{feature} --model {shell_quote(model)}`" for feature in candidates)

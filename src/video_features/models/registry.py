@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from .base import ModelFamily
 
 ENTRY_POINT_GROUP = "video_features.families"
-# Besides modules that start with an underscore.
+# Modules whose names start with an underscore are not families either.
 NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
 OVERVIEW_HEADERS = ("NAME", "DIMENSION", "SIZE", "LICENSE", "FEATURE AND MODEL")
 NOT_INSTALLED = "(not installed)"
@@ -78,7 +78,8 @@ def split(features: str | Sequence[str]) -> list[str]:
             raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(name)}')
         feature = name if isinstance(name, CustomFeature) else name.strip()
         first = unique.setdefault(feature, feature)
-        if getattr(first, "digest", None) != getattr(feature, "digest", None):
+        is_same_model = getattr(first, "digest", None) == getattr(feature, "digest", None)  # see `CustomFeature`
+        if not is_same_model:
             raise SettingsError(f"two models are named {name}", hints=["extract them separately, under two names"])
     return list(unique)
 
@@ -97,7 +98,8 @@ def family(name: str) -> type[ModelFamily]:
     if isinstance(name, CustomFeature):
         return name.family
     module_name = _get_module_name(name)
-    if _builtin_modules().get(name, module_name) != module_name:
+    builtin_module = _builtin_modules().get(name)
+    if builtin_module is not None and builtin_module != module_name:
         warn_shadowed_builtin("feature", name, module_name)
     try:
         with signals_blocked():  # an interrupt while PyTorch is being imported aborts the process

@@ -53,7 +53,7 @@ class PreprocessingChunk:
         self._encoded: dict[int, tuple[Future[list[Any]], int]] = {}  # {position: (encodings, index into them)}
 
     def encode(self, positions: Iterable[int], batch_size: int) -> None:
-        """Start the model's `encode` on those of these items that have not been encoded yet."""
+        """Start the model's `encode` on the items at these positions, skipping items that are already encoded."""
         new = [position for position in positions if position not in self._encoded]
         if new:
             encodings = get_thread_pools().inference.submit(self._encode, new, batch_size)
@@ -106,7 +106,7 @@ def _preprocess_item(stream: Stream, item: InputItem) -> Array:
 
 
 def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
-    """Return the peak memory of the frames among the items. Raises MediaError if a single one exceeds the limit."""
+    """Return the peak memory of the frames among the items. Raises MediaError if a single frame exceeds the limit."""
     limit = get_memory_budget().limit
     total = 0
     for item in items:
@@ -198,7 +198,7 @@ class Batch:
         return [window for window in self.windows if window is not None]
 
     def _run(self) -> None:
-        """Compute the windows, grouped by shape, and publish each one's embedding or error in `results`."""
+        """Compute the windows, grouped by shape, and publish each window's embedding or error in `results`."""
         results: WindowResults = {}
         by_shape: dict[tuple[int, ...], list[PendingWindow]] = {}
         for window in self._list_uncanceled():
@@ -211,6 +211,7 @@ class Batch:
         self.results.set_result([results.get(window) if window else None for window in self.windows])
 
     def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
+        """Return the embedding or the error of each window. The items of all windows have the same shape."""
         try:
             embeddings = compute_embeddings(self._stream, self._model, self._size, shape, windows)
             return dict(zip(windows, embeddings, strict=True))
@@ -293,26 +294,44 @@ def compute_embeddings(
     probe = stream.vf_model_slot.probe
     if probe is not None and not probe.run(tuple(shape)).is_batch_independent:
         size = 1
-    items = [[item.chunk.value(item.position) for item in window.items] for window in windows]
-    crops = [(window, crop) for window in items for crop in range(stream.crops)]
+    features, logits = _run_passes(stream, model, size, windows)
+    with _hint_numpy_inputs(f"postprocess of {stream.key}"):
+        values = np.asarray(stream.postprocess(features, shape))
+    if stream.crops > 1:
+        values = values.reshape(len(windows), stream.crops, *values.shape[1:])
+    scores = _score_classes(stream, model, logits, len(windows))
+    results = zip(windows, values, scores, strict=True)
+    return [window.to_embedding(stream, value, window_scores) for window, value, window_scores in results]
+
+
+def _run_passes(
+    stream: Stream, model: ModelRunner, size: int, windows: Sequence[PendingWindow]
+) -> tuple[Array, Array | None]:
+    """Return the features and logits, (windows × crops, …). Each crop of a window is a separate model input."""
+    crops = []  # (the items of a window, the index of a crop)
+    for window in windows:
+        items = [item.chunk.value(item.position) for item in window.items]
+        crops += [(items, index) for index in range(stream.crops)]
     passes = []
     for start in range(0, len(crops), size):
         with _hint_numpy_inputs(f"collate of {stream.key}"):
             inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
         passes.append(model(inputs, size))
-        del inputs  # free these clips before the next ones are built
-    features, logits = concatenate_outputs(passes)
-    with _hint_numpy_inputs(f"postprocess of {stream.key}"):
-        values = np.asarray(stream.postprocess(features, shape))
+        del inputs  # free these clips before the next clips are built
+    return concatenate_outputs(passes)
+
+
+def _score_classes(
+    stream: Stream, model: ModelRunner, logits: Array | None, num_windows: int
+) -> Sequence[ClassScores | None]:
+    """Return each window's class scores, from the mean logits of its crops. Without predictions, all are None."""
+    if logits is None or stream.labels is None:
+        return [None] * num_windows
+    window_logits = logits
     if stream.crops > 1:
-        values = values.reshape(len(windows), stream.crops, *values.shape[1:])
-        logits = None if logits is None else logits.reshape(len(windows), stream.crops, -1).mean(axis=1)
-    scores: Sequence[ClassScores | None] = [None] * len(windows)
-    if logits is not None and stream.labels is not None:
-        uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
-        scores = [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in logits]
-    results = zip(windows, values, scores, strict=True)
-    return [window.to_embedding(stream, value, window_scores) for window, value, window_scores in results]
+        window_logits = logits.reshape(num_windows, stream.crops, -1).mean(axis=1)
+    uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
+    return [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in window_logits]
 
 
 def collate_crop(stream: Stream, items: Sequence[Any], crop: int) -> Any:

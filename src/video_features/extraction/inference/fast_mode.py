@@ -1,7 +1,7 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
 A model family declares what is harmless, as `fast_settings` and `tolerates_bf16`: see `models/shots` and
-`models/hf_image.py`. `ModelFamily.build` applies the former, and `Extractor.placement` the precision.
+`models/hf_image.py`. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the precision.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ...settings.feature_settings import FastFlag, FeatureSettings
 
 
 def select_replaceable(settings: FeatureSettings, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return those of `values` whose setting has its default, and was not given by the user."""
+    """Return the entries of `values` whose setting has its default, and was not given by the user."""
     given = settings.fast.given if isinstance(settings.fast, FastFlag) else ()
     fields = settings.__dataclass_fields__
     return {
@@ -33,7 +33,7 @@ class FastChoices:
 
     Attributes:
         values: The new value of each setting. `precision` applies only on a device that has bf16.
-        tolerates_bf16: Whether the model does, even if the user has chosen the precision.
+        tolerates_bf16: Whether the model keeps its accuracy in bf16, even if the user has chosen the precision.
     """
 
     values: Mapping[str, Any] = field(default_factory=dict)

@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
-# Small frames decode so fast that it takes more of them. Their results must be small too: they stay on the GPU.
+# Small frames decode so fast that they need larger chunks. The preprocessed frames stay on the GPU, so they must be
+# small too.
 SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
 # OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
@@ -56,7 +57,7 @@ class ModelHost:
     runner: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
     load_options = LoadOptions()
-    chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
+    chunk_size = 4  # items per preprocessing task; larger chunks gain little, and hold more full-size frames
     audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
     _borrowed_placement: Placement | None = None
 
@@ -97,15 +98,18 @@ class ModelHost:
         if stream.vf_model_slot.signature is not None:
             key += stream.vf_model_slot.signature.cache_key
         has_windows = stream.window != Window()  # the default window is a single frame or excerpt
-        has_steps_per_window = stream.steps is not None
-        passes_are_long = has_windows or has_steps_per_window or stream.is_autoregressive
-        first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
-        if stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
-            first_run_inputs = 0  # convert at once
-        if self._needs_plain_pytorch:
-            first_run_inputs = 0  # it is never converted
+        passes_are_long = has_windows or stream.steps is not None or stream.is_autoregressive
+        first_run_inputs = self._count_first_run_inputs(passes_are_long=passes_are_long)
         usual_length = stream.get_usual_length()
         return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
+
+    def _count_first_run_inputs(self, *, passes_are_long: bool) -> int:
+        """Return how many inputs make a conversion pay off, or 0 if a run must not switch runtimes midway."""
+        if self.stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
+            return 0
+        if self._needs_plain_pytorch:  # the model is never converted
+            return 0
+        return FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
 
     @property
     def _needs_plain_pytorch(self) -> bool:
@@ -144,7 +148,7 @@ class ModelHost:
             self.chunk_size = DEVICE_CHUNK_SIZE
 
     def choose_chunk_size(self, item: object) -> int:
-        """Return how many items like this one to preprocess in one task."""
+        """Return how many items of this item's size to preprocess in one task."""
         if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
             return self.chunk_size
         transform = self.stream.preprocess
@@ -164,7 +168,7 @@ class ModelHost:
         Args:
             stream: This model's stream, as adapted to the video.
             requested: The user's batch size, or None for the default.
-            item: A preprocessed item of the video, as an array or a tensor. Without it, the latest one's size applies.
+            item: A preprocessed item of the video, as an array or a tensor. By default, the last item that was given.
         """
         if item is not None:
             self._item_values = math.prod(item.shape) // stream.crops
@@ -217,7 +221,7 @@ def get_model_host(stream: Stream) -> ModelHost:
 
 
 def _collates_tensors(stream: Stream) -> bool:
-    """Whether `collate` accepts tensors: a plug-in's may support only arrays."""
+    """Whether `collate` accepts tensors: a plug-in's `collate` may support only arrays."""
     import torch
 
     window = [torch.zeros(3, 2, 2)] * stream.window.size

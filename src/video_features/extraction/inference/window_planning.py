@@ -19,7 +19,7 @@ class WindowPlanner:
     Items in the gaps between windows (step > size) are dropped by `select_needed`, and get no index.
 
     `next_window` is the window of the next model in a chain, which consumes these windows' outputs. Windows are then
-    held back until they complete one of its windows, and those in its gaps are never computed.
+    held back until they complete a window of the next model. Windows in the next model's gaps are never computed.
     """
 
     def __init__(self, window: Window, next_window: Window | None = None) -> None:
@@ -32,7 +32,7 @@ class WindowPlanner:
         self.num_items = 0
 
     def select_needed(self, items: Sequence[T]) -> list[T]:
-        """Return those of the next items that lie in a window."""
+        """Take the next items of the video, and return the items that lie in a window."""
         first = self.num_offered
         self.num_offered += len(items)
         return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
@@ -51,7 +51,7 @@ class WindowPlanner:
         return complete
 
     def end(self) -> list[range]:
-        """Return the remaining windows. One that needs padding is shorter than the others."""
+        """Return the remaining windows. A window that needs padding is shorter than the others."""
         if self._next_window is not None:
             return self._held_back if self._next_window.tail == "pad" else []
         is_padded = self._window.rows(self.num_items) > self._num_windows
@@ -70,7 +70,7 @@ class WindowPlanner:
 
 class _Clip(NamedTuple):
     items: Sequence[int]
-    oldest_needed: int  # neither this clip nor a later one has an earlier item
+    oldest_needed: int  # the lowest item index in this clip and in all later clips
 
 
 class ClipPlanner:
@@ -83,7 +83,7 @@ class ClipPlanner:
         clips of flow      0 1          1 2          3 4
 
     Args:
-        stream: The model to plan for, which is one of the chain of `output`.
+        stream: The stream to plan for: `output` itself, or a stream that `output` depends on.
     """
 
     def __init__(self, sampler: Sampler, stream: Stream, output: Stream) -> None:
@@ -117,18 +117,23 @@ class ClipPlanner:
 
 
 def _slide(window: Window, clips: Iterator[_Clip]) -> Iterator[tuple[list[_Clip], _Clip]]:
-    """For each clip, yield its windows that no earlier clip had, and the clip of all its windows' outputs."""
+    """Slide a window over each clip, and number the distinct windows in the order in which they are computed.
+
+    Yields:
+        For each clip, the windows that no earlier clip had, and the numbers of all the clip's windows. These numbers
+        form the clip of the next model in the chain.
+    """
     outputs: dict[tuple[int, ...], int] = {}  # {the items of a window: the index of its output}
     count = 0
     for items, oldest_needed in clips:
         outputs = {key: index for key, index in outputs.items() if min(key) >= oldest_needed}
-        new = []
+        new_windows = []
         indices = []
         for start in range(0, len(items) - window.size + 1, window.step):
             key = tuple(items[start : start + window.size])
             if key not in outputs:
                 outputs[key] = count
                 count += 1
-                new.append(_Clip(key, oldest_needed))
+                new_windows.append(_Clip(key, oldest_needed))
             indices.append(outputs[key])
-        yield new, _Clip(indices, min(outputs.values()))
+        yield new_windows, _Clip(indices, min(outputs.values()))

@@ -23,9 +23,9 @@ from .positions import PositionTracker, count_long_axes
 from .selection import Tap
 from .token_pooling import get_first_tensor, get_largest_tensor, list_tensors
 
-# A submodule with these computes features before it pools them.
+# A submodule that contains any of these layers computes features, and does not only pool.
 FEATURE_LAYERS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase, nn.ModuleList, nn.TransformerEncoderLayer)
-# Before a mean, these may be the last activation, or the start of GeM pooling.
+# Before a mean, these functions may be the last activation, or the start of GeM pooling.
 POWER_FUNCTIONS = ("pow", "square")
 
 
@@ -34,9 +34,9 @@ class FeatureMap:
     """A tensor that is pooled.
 
     Attributes:
-        taps: Where it can be read, the best place first.
-        is_certain: False if it may be an intermediate result of the pooling.
-        step: Orders the maps of a pass.
+        taps: The places where the tensor can be read, the best place first.
+        is_certain: False if the tensor may be an intermediate result of the pooling.
+        step: The number of function calls up to the pooling, which orders the maps of a pass.
     """
 
     taps: tuple[Tap, ...]
@@ -46,7 +46,13 @@ class FeatureMap:
 
 @dataclass
 class _History:
-    """How the current values of a storage came about."""
+    """How the current values of a storage were computed.
+
+    Attributes:
+        pooled_maps: The feature maps from whose pooling the values derive.
+        is_just_pooled: Whether the values are the direct result of a pooling.
+        is_power: Whether the values are the direct result of one of `POWER_FUNCTIONS`.
+    """
 
     pooled_maps: frozenset[FeatureMap] = frozenset()
     is_just_pooled: bool = False
@@ -85,6 +91,7 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
         self._histories[result.untyped_storage()] = _History(maps)
 
     def on_function(self, name: str, arguments: Sequence[Tensor], result: Any) -> None:
+        """If the function pools its argument, record in the result's history which feature map was pooled."""
         self._function_calls[name] += 1
         operands = list(filter(self.is_tracked, arguments))
         output = get_first_tensor(result)
@@ -95,21 +102,29 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
         argument = get_largest_tensor(operands)
         if not self._is_pooling(argument, output):
             return
-        maps = self._get_history(argument).pooled_maps
-        is_weighted = len(operands) > 1 or name == "sum" or self._get_history(argument).is_power
-        is_plain = not is_weighted and self.find_layout(argument).unknown is None
+        source = self._get_history(argument)
+        maps = source.pooled_maps
         # Space and time may be pooled one after the other, with a classifier of 1 × 1 convolutions between them.
-        continues_pooling = self._get_history(argument).is_just_pooled or argument.shape[-2:] == (1, 1)
-        if not (maps and continues_pooling):
-            taps = self._list_sources(argument)
-            if argument is get_largest_tensor(arguments):
-                taps += (Tap("function", name, self._function_calls[name]),)
-            maps = frozenset([FeatureMap(taps, is_plain, self._function_calls.total())])
+        continues_pooling = bool(maps) and (source.is_just_pooled or argument.shape[-2:] == (1, 1))
+        if not continues_pooling:
+            maps = frozenset([self._describe_map(name, arguments, operands)])
         history = self._get_history(output)
         history.pooled_maps = maps
-        history.is_just_pooled = output.untyped_storage() is not argument.untyped_storage() or history.is_just_pooled
+        if output.untyped_storage() is not argument.untyped_storage():  # a view shares its history with the map
+            history.is_just_pooled = True
+
+    def _describe_map(self, function: str, arguments: Sequence[Tensor], operands: Sequence[Tensor]) -> FeatureMap:
+        """Describe the feature map that a function has just pooled. `operands` are the tracked `arguments`."""
+        feature_map = get_largest_tensor(operands)
+        is_weighted = len(operands) > 1 or function == "sum" or self._get_history(feature_map).is_power
+        is_certain = not is_weighted and self.find_layout(feature_map).unknown is None
+        taps = self._list_sources(feature_map)
+        if feature_map is get_largest_tensor(arguments):  # a tap on a function reads its largest argument
+            taps += (Tap("function", function, self._function_calls[function]),)
+        return FeatureMap(taps, is_certain, self._function_calls.total())
 
     def _on_module(self, path: str, module: nn.Module, args: Any, kwargs: Any, result: Any) -> None:
+        """Record that a submodule has returned a tensor. If it is a pooling layer, its input is the feature map."""
         with self.paused():
             output = get_first_tensor(result)
             if output is None or not self.is_tracked(output):
@@ -123,8 +138,9 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
             latest = max(history.pooled_maps, key=lambda found: found.step)
             is_leaf = not list(module.children())
             only_pools = not any(isinstance(layer, FEATURE_LAYERS) for layer in module.modules())
-            is_inside = latest not in self._get_history(argument).pooled_maps
-            if is_inside and (is_leaf or (only_pools and not latest.is_certain)) and self._is_pooling(argument, output):
+            is_pooling_layer = is_leaf or (only_pools and not latest.is_certain)
+            was_pooled_inside = latest not in self._get_history(argument).pooled_maps
+            if was_pooled_inside and is_pooling_layer and self._is_pooling(argument, output):
                 taps = (*self._list_sources(argument), Tap("input", path))
                 history.pooled_maps = frozenset([replace(latest, taps=taps, is_certain=True)])
 
@@ -152,7 +168,7 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
         return may_pool and self._count_position_axes(output) < self._count_position_axes(argument)
 
     def _count_position_axes(self, tensor: Tensor) -> int:
-        """Return 0 for a vector, and at least 1 for several of them, even if their positions are lost."""
+        """Return 0 for a vector, and at least 1 for several vectors, even if their positions are lost."""
         if count_long_axes(tensor.shape) < 2:
             return 0
         labels = self.get_labels(tensor)

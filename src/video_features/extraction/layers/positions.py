@@ -8,7 +8,7 @@ A shape does not say what its axes mean. So every value gets a label, which move
     attention, MLP, residual  keep them             cls 0 3 1 4 2 5    a class token, then 2 × 3 patches by columns
 
 Channels are the axis along which the label stays the same. Unlike the response to a local change of the input, labels
-do not blur with depth, and need no weights. They belong to a tensor's storage, so views need no rule.
+do not blur with depth, and need no weights. Labels belong to a tensor's storage, so views share them.
 """
 
 from __future__ import annotations
@@ -33,14 +33,15 @@ from .token_pooling import FunctionInterceptor, list_tensors
 
 log = logging.getLogger(__name__)
 
-# Above all positions, since a reduction keeps the lowest label.
+# These two labels are greater than all positions, because a reduction keeps the lowest label.
 CLASS_TOKEN = 2**30
 NOWHERE = CLASS_TOKEN + 1  # padding, registers, and values whose position is lost
 CLASS_TOKEN_NAME = re.compile(r"(cls|class)_?(tok|emb)|\bcls$")  # of a parameter
 MAX_INPUT_CHANNELS = 4
 
-# ATen's operators. Any other one keeps the labels of an operand that has the shape of its result.
+# ATen's operators. Any other operator keeps the labels of an operand that has the shape of its result.
 GRID_OPERATORS = re.compile(r"convolution|pool\dd|upsample|pixel_(un)?shuffle|grid_sampler|col2im")
+COPYING_OPERATORS = ("cat", "stack", "copy", "constant_pad_nd", "im2col")
 MOVING_OPERATORS = ("flip", "roll", "rot90", "repeat", "index", "_unsafe_index", "index_select", "gather")
 REORDERING_OPERATORS = re.compile(r"sort|topk|scatter|index_(put|add|copy)|fft")
 MATRIX_PRODUCTS = ("mm", "bmm", "addmm", "baddbmm")
@@ -142,11 +143,11 @@ class PositionTracker(TorchDispatchMode):
         return unchanged if len(tokens) == 1 else self._arrange_tokens(tokens, unchanged)
 
     def _find_channel_axis(self, labels: Array, batch_axis: int) -> int | None:
+        """Return the axis along which the labels stay the same, or None if there is no single such axis."""
         axes = [axis for axis in range(labels.ndim) if axis != batch_axis]
         if len(axes) == 1:
             return axes[0]
-        # Mostly, and not entirely: channels may be gathered from neighboring patches or frames.
-        steady = [axis for axis in axes if labels.shape[axis] > 1 and (np.diff(labels, axis=axis) == 0).mean() > 0.5]
+        steady = [axis for axis in axes if _is_mostly_constant(labels, axis)]
         if not steady:
             return next((axis for axis in axes if labels.shape[axis] == 1), None)
         if len(steady) > 1:  # the positions are lost, which `_arrange_tokens` reports
@@ -154,25 +155,34 @@ class PositionTracker(TorchDispatchMode):
         return steady[0] if len(steady) == 1 else None
 
     def _arrange_tokens(self, tokens: Array, unchanged: TokenLayout) -> TokenLayout:
-        """Sort the tokens by their labels, if these fill a grid exactly once."""
+        """Return the layout that sorts the patches into their grid, if they fill that grid exactly once.
+
+        Args:
+            tokens: The label of each token, (n,).
+            unchanged: The layout that keeps the tensor's own axes and order.
+        """
         class_tokens = np.flatnonzero(tokens == CLASS_TOKEN).tolist()
         other_tokens = np.flatnonzero(tokens == NOWHERE).tolist()
-        order = np.argsort(tokens)[: len(tokens) - len(class_tokens) - len(other_tokens)]
+        num_extra_tokens = len(class_tokens) + len(other_tokens)
+        num_patches = len(tokens) - num_extra_tokens
+        order = np.argsort(tokens)[:num_patches]  # patches have the lowest labels
         positions = np.unique(tokens[order])
         sizes = [len(np.unique(values)) for values in self._to_coordinates(positions)]
-        if not sizes or not len(order) == len(positions) == math.prod(sizes):
+        fills_grid_once = bool(sizes) and num_patches == len(positions) == math.prod(sizes)
+        if not fills_grid_once:
             return replace(unchanged, class_tokens=class_tokens, unknown="positions")
-        source = self._find_grid(positions[0]).shape
-        # Leave out the batch, and the axes that have been pooled.
-        grid = [size for axis, size in enumerate(sizes) if size > 1 or (axis > 0 and source[axis] == 1)]
-        start = len(tokens) - len(order)
-        is_in_order = np.array_equal(order, np.arange(start, len(tokens)))
-        if is_in_order and start == 0 and count_long_axes(unchanged.grid) >= count_long_axes(grid):
-            return unchanged
-        if count_long_axes(sizes[1:]) < 2 and start == 0 and count_long_axes(unchanged.grid) > 2:
-            return unchanged  # a convolution over time has had the rows and columns in its batch
+        grid = _drop_pooled_axes(sizes, self._find_grid(positions[0]).shape)
+        is_in_order = np.array_equal(order, np.arange(num_extra_tokens, len(tokens)))
+        if num_extra_tokens == 0:
+            num_own_axes = count_long_axes(unchanged.grid)
+            if is_in_order and num_own_axes >= count_long_axes(grid):
+                return unchanged  # the tensor is already arranged as a grid
+            if count_long_axes(sizes[1:]) < 2 and num_own_axes > 2:
+                return unchanged  # a convolution over time has had the rows and columns in its batch
         layout = replace(unchanged, grid=grid, class_tokens=class_tokens, other_tokens=other_tokens)
-        return replace(layout, start=start) if is_in_order else replace(layout, order=order.tolist())
+        if is_in_order:
+            return replace(layout, start=num_extra_tokens)
+        return replace(layout, order=order.tolist())
 
     def _list_positions(self, labels: Tensor) -> Array:
         """Return the distinct labels that are positions, in ascending order."""
@@ -216,19 +226,26 @@ class PositionTracker(TorchDispatchMode):
         if name == "scaled_dot_product_attention" or name in RECURRENT_FUNCTIONS:
             with self.paused():
                 result = call()
-                outputs = list_tensors(result)
-                labels = self.get_labels(arguments[0]).amin(-1)
-                if name in RECURRENT_FUNCTIONS:
-                    labels = self._label_grid(labels, labels.shape)
-                    self._latest_width = outputs[0].shape[-1]
-                for output in outputs:
-                    self._set_labels(output, labels.unsqueeze(-1) if output is outputs[0] else labels.min())
-                    self.on_write(output, list(filter(self.is_tracked, arguments)))
+                self._label_sequence_outputs(name, arguments, list_tensors(result))
         else:
             result = call()
         with self.paused():
             self.on_function(name, arguments, result)
         return result
+
+    def _label_sequence_outputs(self, name: str, arguments: Sequence[Tensor], outputs: Sequence[Tensor]) -> None:
+        """Label the outputs of attention or of a recurrent layer after the tokens of its first argument."""
+        labels = self.get_labels(arguments[0]).amin(-1)
+        sequence = outputs[0]
+        if name in RECURRENT_FUNCTIONS:
+            labels = self._label_grid(labels, labels.shape)
+            self._latest_width = sequence.shape[-1]
+        for output in outputs:
+            if output is sequence:
+                self._set_labels(output, labels.unsqueeze(-1))
+            else:  # a final hidden state
+                self._set_labels(output, labels.min())
+            self.on_write(output, list(filter(self.is_tracked, arguments)))
 
     def __torch_dispatch__(self, operator: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = operator(*args, **(kwargs or {}))
@@ -238,6 +255,7 @@ class PositionTracker(TorchDispatchMode):
         return result
 
     def _follow(self, operator: Any, args: Any, outputs: Sequence[Tensor]) -> None:
+        """Label the outputs of an ATen operator, if it has computed new values from tracked tensors."""
         operands = list(filter(self.is_tracked, list_tensors(args)))
         name = operator.overloadpacket.__name__.rstrip("_")
         is_view = operator.is_view or name == "_unsafe_view" or torch.Tag.inplace_view in operator.tags
@@ -262,13 +280,33 @@ class PositionTracker(TorchDispatchMode):
             return self._label_grid(self.get_labels(args[0]).amin(1), (len(output), *output.shape[2:])).unsqueeze(1)
         if name in MATRIX_PRODUCTS:
             self._latest_width = output.shape[-1]
-            rows = self.get_labels(args[-2]).amin(-1, keepdim=True)
-            columns = self.get_labels(args[-1]).amin(-2, keepdim=True)
-            if _varies(rows, -2):
-                return rows
-            return columns if _varies(columns, -1) else torch.minimum(rows, columns)
+            return self._label_matrix_product(args[-2], args[-1])
         if name in REDUCTIONS and len(args) > 1:
-            return self.get_labels(args[0]).amin(args[1]).reshape(output.shape)
+            reduced_axes = args[1]
+            return self.get_labels(args[0]).amin(reduced_axes).reshape(output.shape)
+        if name in COPYING_OPERATORS or name in MOVING_OPERATORS:
+            return self._move_labels(name, operator, args)
+        if REORDERING_OPERATORS.search(name):  # the order may depend on the input
+            return _fill((), NOWHERE)
+        same_shape = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
+        if same_shape:
+            return self._merge_labels(same_shape)
+        if torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
+            return self._merge_labels(operands)
+        return _fill((), NOWHERE)
+
+    def _label_matrix_product(self, left: Tensor, right: Tensor) -> Tensor:
+        """A product keeps the positions of the left operand's rows, or else of the right operand's columns."""
+        rows = self.get_labels(left).amin(-1, keepdim=True)
+        columns = self.get_labels(right).amin(-2, keepdim=True)
+        if _varies(rows, -2):
+            return rows
+        if _varies(columns, -1):
+            return columns
+        return torch.minimum(rows, columns)
+
+    def _move_labels(self, name: str, operator: Any, args: Any) -> Any:
+        """For an operator that only copies or moves values, apply the same operator to their labels."""
         if name in ("cat", "stack"):
             return operator([self.get_labels(tensor) for tensor in args[0]], *args[1:])
         if name == "copy":
@@ -277,17 +315,16 @@ class PositionTracker(TorchDispatchMode):
             return operator(self.get_labels(args[0]), args[1], NOWHERE)
         if name == "im2col":  # takes only floats, and pads with zeros
             return operator(self.get_labels(args[0]).double() - NOWHERE, *args[1:]) + NOWHERE
-        if name in MOVING_OPERATORS and not any(map(self.is_tracked, list_tensors(args[1:]))):
-            return operator(self.get_labels(args[0]), *map_leaves(args[1:], _to_cpu))
-        if name in MOVING_OPERATORS or REORDERING_OPERATORS.search(name):  # the order may depend on the input
+        has_computed_indices = any(map(self.is_tracked, list_tensors(args[1:])))
+        if has_computed_indices:  # the order may depend on the input
             return _fill((), NOWHERE)
-        whole = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
-        if whole or torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
-            return self._merge_labels(whole or operands)
-        return _fill((), NOWHERE)
+        return operator(self.get_labels(args[0]), *map_leaves(args[1:], _to_cpu))
 
     def _label_grid(self, before: Tensor, shape: Sequence[int]) -> Tensor:
-        """Number the positions of a layer's output, unless it keeps those of an earlier layer, such as a window's."""
+        """Number the positions of a layer's output, given the labels `before` the layer.
+
+        A layer that keeps the shape, such as a convolution within a window, keeps the labels from an earlier layer.
+        """
         if before.shape == shape and before.min() >= self._first_layer_label:
             num_patches = int((before < CLASS_TOKEN).sum())
             if num_patches and len(self._list_positions(before)) == num_patches:
@@ -298,7 +335,7 @@ class PositionTracker(TorchDispatchMode):
         return self._add_grid(shape).make_labels()
 
     def _merge_labels(self, operands: Sequence[Tensor]) -> Tensor:
-        """Take those of the operand with the most positions, and among equals the oldest: the residual stream."""
+        """Return the labels of the operand with the most positions. In a tie, the oldest (the residual stream) wins."""
         by_age = sorted(operands, key=lambda tensor: self._storages[tensor.untyped_storage()].age)
         candidates = [self.get_labels(tensor) for tensor in by_age]
         oldest = candidates[0]
@@ -320,6 +357,21 @@ def find_layouts(model: nn.Module, batch: Tensor, compute: Callable[[Tensor], Se
 
 def count_long_axes(shape: Sequence[int]) -> int:
     return sum(size > 1 for size in shape)
+
+
+def _is_mostly_constant(labels: Array, axis: int) -> bool:
+    """Whether most neighbors on an axis have equal labels. Some channels may come from other patches or frames."""
+    return labels.shape[axis] > 1 and bool((np.diff(labels, axis=axis) == 0).mean() > 0.5)
+
+
+def _drop_pooled_axes(sizes: Sequence[int], original_sizes: Sequence[int]) -> list[int]:
+    """Return the sizes of a grid (N, *space), without an N of 1 and without the axes that were pooled to size 1."""
+    kept = []
+    for axis, size in enumerate(sizes):
+        was_always_one = axis > 0 and original_sizes[axis] == 1
+        if size > 1 or was_always_one:
+            kept.append(size)
+    return kept
 
 
 def _fill(shape: Sequence[int], label: int) -> Tensor:

@@ -20,7 +20,7 @@ class ModelStructure:
             `{}` if there is none. By default, the tensor that enters the final pooling.
         published_name: Maps the name of a submodule to its name in the authors' code. `modules` accepts both.
         space_first: Has no effect, since the order of the tokens is traced.
-        selects_layers: Whether the family's own model returns the selection, unless that has `modules`.
+        selects_layers: Whether the family's own model returns the selection, unless `modules` is set.
         redeclared: The settings of `OutputSettings` that the family declares again, with the same meaning.
     """
 
@@ -48,9 +48,9 @@ class TokenLayout:
         width: The number of channels.
         fold: Entries on the batch axis per input, such as the frames of a clip that are encoded separately.
         start: The index of the first patch, if all others follow it in the order of the grid.
-        order: Otherwise, the index of each patch.
-        class_tokens: Those that come from a parameter named as a class token. Each frame may have one.
-        other_tokens: The other ones that are no patches, such as registers and padding.
+        order: The index of each patch, if the patches are not in the order of the grid.
+        class_tokens: The indices of the tokens that come from a class token parameter. Each frame may have its own.
+        other_tokens: The indices of the remaining tokens that are not patches, such as registers and padding.
         unknown: What could not be established. `grid` then has the tensor's own axes.
     """
 
@@ -67,7 +67,7 @@ class TokenLayout:
 
     @property
     def class_indices(self) -> Sequence[int]:
-        """The class tokens, or else the first token of each frame if it is no patch."""
+        """The class tokens, or else the first token of each frame if that token is not a patch."""
         if self.class_tokens or 0 not in self.other_tokens:
             return self.class_tokens
         if self.batch_axis:  # (tokens, frames, D)
@@ -104,7 +104,7 @@ class OutputSelection:
 
     @classmethod
     def from_settings(cls, settings: Any, *, redeclared: Sequence[str] = ()) -> OutputSelection:
-        """Ignore a plug-in's own settings of the same names. Those in `redeclared` keep the usual meaning."""
+        """Ignore a plug-in's own settings of the same names. Settings in `redeclared` keep their usual meaning."""
         names = [name for name in list_settings(Group.LAYERS) if name in redeclared or is_shared(settings, name)]
         return cls(**{name: getattr(settings, name) for name in names})
 
@@ -195,8 +195,11 @@ class OutputSelection:
         return None
 
     def _get_pooled_shape(self, tokens: TokenLayout, name: str) -> tuple[int, ...]:
+        """Return the shape of one tensor after pooling. Raises SettingsError if it cannot be pooled as selected."""
         needs_positions = self.token_grid is not None or self.pool == "step"
-        if (tokens.unknown and needs_positions) or (tokens.unknown == "channels" and self.pool != "tokens"):
+        lacks_positions = needs_positions and tokens.unknown is not None
+        lacks_channels = self.pool != "tokens" and tokens.unknown == "channels"
+        if lacks_positions or lacks_channels:
             raise SettingsError(
                 f"the {tokens.unknown} in the output of {name} are unknown, so it cannot be pooled",
                 hints=[Hint("{pool} without {token_grid} saves it in the model's order", pool="tokens")],

@@ -43,7 +43,7 @@ def pool_tokens(tokens: LayerTokens, selection: OutputSelection) -> Tensor:
 
 
 def pool_layers(layers: Sequence[LayerTokens], selection: OutputSelection) -> Tensor:
-    """Pool the selected layers. With the setting `layers`, they get an axis after those of the batch and the steps."""
+    """Pool the selected layers. With the setting `layers`, a layer axis follows the batch axis and any time axis."""
     return _stack_layers([pool_tokens(tokens, selection) for tokens in layers], selection)
 
 
@@ -57,6 +57,7 @@ def _count_leading_axes(selection: OutputSelection) -> int:
 
 def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection) -> LayerTokens:
     """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it."""
+    # Split the batch axis into (B, fold), and then flatten all axes except B and the channels into one axis of tokens.
     by_input = torch.unflatten(output, layout.batch_axis, (-1, layout.fold)).movedim(layout.batch_axis, 0)
     channel_axis = 1 + layout.channel_axis % output.dim()
     tokens = by_input.movedim(channel_axis, -1).flatten(1, -2)  # (B, n, D)
@@ -134,8 +135,8 @@ def capture_tensors(
 ) -> list[T]:
     """Call `forward` until it has passed all `taps` of the model, and return `convert(index, tensor)` for each.
 
-    Tensors are converted at once, so that only pooled ones stay in memory. `convert` must not return a view: the next
-    module may work in place, as ReLU often does.
+    Tensors are converted at once, so that only pooled tensors stay in memory. `convert` must not return a view: the
+    next module may work in place, as ReLU often does.
     """
     if torch.compiler.is_compiling():  # a trace cannot be interrupted, but compilers drop what no output depends on
         stops_early = False
@@ -178,7 +179,7 @@ class SubmoduleReader(nn.Module):
     """Replaces the features of a stream's model with pooled tensors from within it.
 
     Args:
-        traces: One for each input size. The probe adds to this list before a new size arrives.
+        traces: One trace for each input size. The probe adds to this list before a new size arrives.
         predicts: Whether to run the whole model, and return its logits too.
     """
 

@@ -42,17 +42,14 @@ class ModelTrace:
         self._output_shape: Sequence[int] = ()
 
     def select(self, selection: OutputSelection) -> TracedOutputs:
-        """Raises SettingsError if the model has no such outputs."""
+        """Find where the selected tensors are, and their layouts. Raises SettingsError if the model has none."""
         is_named = selection.modules or selection.has_layers or self._structure.feature_maps is not None
         maps = self._record_calls(finds_maps=not is_named)
-        is_certain = True
         if is_named:
             taps = {name: Tap("output", path) for name, path in self._find_named(selection).items()}
+            is_certain = True
         else:
-            candidates = [self._choose_tap(found) for found in maps]
-            last = candidates[-1] if candidates else None
-            taps = {} if last is None else {self._name: last}
-            is_certain = len(set(candidates)) == 1 and maps[-1].is_certain
+            taps, is_certain = self._tap_last_map(maps)
         if not taps:
             cause = Message("{}: {} has no final feature map", selection.setting, self._name)
             raise SettingsError(cause, hints=[self._suggest_modules()])
@@ -62,7 +59,17 @@ class ModelTrace:
         input_size = describe_input_size(self._make_batch(0))
         return TracedOutputs(input_size, list(taps), list(taps.values()), layouts, is_certain)
 
+    def _tap_last_map(self, maps: Sequence[FeatureMap]) -> tuple[dict[str, Tap], bool]:
+        """Return where to read the last pooled map, by the model's name, and whether it is clearly the right map."""
+        candidates = [self._choose_tap(found) for found in maps]
+        if not candidates or candidates[-1] is None:
+            return {}, False
+        is_only_map = len(set(candidates)) == 1
+        return {self._name: candidates[-1]}, is_only_map and maps[-1].is_certain
+
     def _record_calls(self, *, finds_maps: bool) -> list[FeatureMap]:
+        """Run one input, and count the calls of each submodule. With `finds_maps`, return the pooled feature maps."""
+
         def record(path: str, module: nn.Module, arguments: Any, output: Any) -> None:
             tensor = get_first_tensor(output)
             if tensor is not None and tensor.dim() > 1:
@@ -85,6 +92,7 @@ class ModelTrace:
         return maps
 
     def _find_layouts(self, taps: Sequence[Tap]) -> list[TokenLayout]:
+        """Return the layout of each tapped tensor. Its batch axis is the axis that doubles with a second input."""
         model = self._model
         pair_shapes: Sequence[Sequence[int]] = [()] * len(taps)
         try:
@@ -101,7 +109,7 @@ class ModelTrace:
                 cause = Message("{modules}: an output of {} does not depend on the input", self._name)
                 raise SettingsError(cause, hints=["choose a later submodule"])
             sizes = zip(tensor.shape, pair_shapes[index], strict=False)
-            batch_axis = next((axis for axis, (one, two) in enumerate(sizes) if two == 2 * one), 0)
+            batch_axis = next((axis for axis, (single, pair) in enumerate(sizes) if pair == 2 * single), 0)
             return tracker.find_layout(tensor, batch_axis)
 
         with tracker.tracking():
@@ -124,7 +132,7 @@ class ModelTrace:
         return {key: self._find_module(name) for key, name in declared.items()}
 
     def _find_module(self, name: str) -> str:
-        """Return the path of the submodule with this name, or else of the only one whose name ends with it."""
+        """Return the path of the submodule with this name, or else of the only submodule with this suffix."""
         paths = self._paths | {self._structure.published_name(own): path for own, path in self._paths.items()}
         matches = [name] if name in paths else [other for other in paths if other.endswith(f".{name}")]
         if not matches:

@@ -54,7 +54,7 @@ def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Siz
 
     Args:
         picture: An array or a tensor.
-        size: The (height, width) of a crop, at most that of the image.
+        size: The (height, width) of a crop, which must fit in the image.
         count: See the `crops` setting. The order is torchvision's. For 5: the corners from top left to bottom right,
             then the center. For 3: left to right, or top to bottom. Crops of the mirrored image come last.
         centre: Maps (H, W) and (h, w) to the top left corner of the center crop.
@@ -65,7 +65,7 @@ def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Siz
         return crop_region(picture, middle, size)
     library = get_array_module(picture)
     views = [picture]
-    if count % 2 == 0:
+    if count % 2 == 0:  # half of the crops come from the mirrored image
         views.append(library.flip(picture, (-1,)))
     bottom, right = height - size[0], width - size[1]
     three = [(0, middle[1]), middle, (bottom, middle[1])]

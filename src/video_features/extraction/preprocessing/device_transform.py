@@ -41,7 +41,7 @@ YUV_COEFFICIENTS = {
     "bt2020": (110013, -12277, -42626, 140363),
 }
 YUV_BITS = 13  # FFmpeg's x86 code rounds the coefficients to this many fractional bits
-LUMA_LEVELS, CHROMA_LEVELS = 219, 224  # that limited-range video spans, instead of 255
+LUMA_LEVELS, CHROMA_LEVELS = 219, 224  # the levels that limited-range video spans, instead of 255
 LUMA_BLACK, CHROMA_GRAY = 16, 128  # in full-range video, black is 0
 
 
@@ -154,7 +154,7 @@ def _yuv_to_rgb(frames: Sequence[YuvPlanes], rows: slice, columns: slice, device
 
     Blocks of 2 × 2 pixels share their chroma, so the region is widened to whole blocks, and trimmed at the end:
 
-        luma      0 1 2 3 4 5 6 7        for the columns 3 to 6, those from 2 to 7 are converted
+        luma      0 1 2 3 4 5 6 7        for the columns 3 to 6, the columns 2 to 7 are converted
         chroma    0   1   2   3
     """
     blocks = tuple(slice(pixels.start // 2, (pixels.stop + 1) // 2) for pixels in (rows, columns))
@@ -188,7 +188,7 @@ class ColorTerm:
 
 @lru_cache(maxsize=64)
 def _get_color_terms(layout: YuvLayout, device: torch.device) -> tuple[ColorTerm, ColorTerm]:
-    """Return the term of Y, and that of U and V in each channel of RGB."""
+    """Return the term of Y, and the term of U and V in each channel of RGB."""
     luma, red_v, green_u, green_v, blue_u = _get_coefficients(layout)
     luma_factors = torch.tensor([luma], dtype=torch.int32, device=device)
     chroma_factors = torch.tensor([[0, green_u, blue_u], [red_v, green_v, 0]], dtype=torch.int32, device=device)
@@ -213,7 +213,7 @@ def matches_ffmpeg_colors(device: torch.device) -> bool:
 
 
 def _get_coefficients(layout: YuvLayout) -> list[int]:
-    """Return the luma coefficient, then those of `YUV_COEFFICIENTS`, in units of 2^-13."""
+    """Return the luma coefficient, then the four chroma coefficients of `YUV_COEFFICIENTS`, in units of 2^-13."""
     luma = 1 << 16
     chroma = list(YUV_COEFFICIENTS[layout.matrix])  # for limited range
     if layout.is_full_range:

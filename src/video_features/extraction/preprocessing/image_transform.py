@@ -19,7 +19,7 @@ from .array_ops import Size, center_offset, channels_first, crop_region, get_arr
 from .resizing import ResizeBackend, resize_region
 
 UINT8_LEVELS = 256
-# By the prefix of the setting `interpolation`. Pillow's filters have none.
+# The backend for each prefix of the setting `interpolation`. Pillow's filters have no prefix.
 BACKENDS: dict[str, ResizeBackend] = {"torch": "pytorch-float", "torchvision": "pytorch", "opencv": "opencv"}
 
 
@@ -93,7 +93,8 @@ class ImageTransform:
             is_side_or_square = len(set(self.resize)) == 1
             if not resize and is_side_or_square and self.resize[0] < side:
                 transform = replace(transform, resize=(side,) * len(self.resize), is_enlarged=True)
-        if transform != self and transform.crop:
+        has_new_sizes = transform != self
+        if has_new_sizes and transform.crop:
             if transform.resize:
                 check_covers(transform.resize, transform.crop)
             if transform.longest is None:  # otherwise the model was trained on letterboxed images
@@ -101,14 +102,15 @@ class ImageTransform:
         return replace(transform, crops=settings.crops)
 
     def with_normalization(self, mean: tuple[float, ...] | None, std: tuple[float, ...] | None) -> ImageTransform:
-        """Return a copy with another mean and standard deviation, in RGB order. None keeps the current one."""
+        """Return a copy with another mean and standard deviation, in RGB order. None keeps the current value."""
         own_mean, own_std = self.mean, self.std
         if self.values:  # the table is (level / 255 − mean) / std
             own_std = tuple(1 / (table[-1] - table[0]) for table in self.values)
             own_mean = tuple(-table[0] / (table[-1] - table[0]) for table in self.values)
-        if self.is_bgr:
-            mean = mean and mean[::-1]
-            std = std and std[::-1]
+        if self.is_bgr and mean:
+            mean = mean[::-1]
+        if self.is_bgr and std:
+            std = std[::-1]
         return replace(self, mean=mean or own_mean, std=std or own_std, values=())
 
     @property
@@ -146,7 +148,7 @@ class ImageTransform:
             return pixels
         if get_array_module(pixels) is np:
             pixels = np.ascontiguousarray(pixels)
-        if self.values:
+        if self.values:  # look each pixel up in the three channels' tables, which are laid end to end
             table = np.broadcast_to(np.array(self.values, np.float32), (3, UINT8_LEVELS)).flatten()
             channel_offsets = to_same_device(pixels, UINT8_LEVELS * np.arange(3)[:, None, None])
             return to_same_device(pixels, table)[pixels + channel_offsets]

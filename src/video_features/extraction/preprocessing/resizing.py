@@ -8,8 +8,8 @@ Each output pixel along an axis is a weighted sum of source pixels, its taps:
 For antialiasing, both libraries use the same filters in fixed-point arithmetic. PIL's weights have 22 fractional bits,
 and PyTorch's as many as fit in an int16, so their results differ by a pixel value here and there.
 
-PyTorch's filters on floats agree up to the rounding of float32. OpenCV is called instead, as its results depend on
-the build.
+PyTorch's filters on floats agree up to the rounding of float32. OpenCV's filters are not reproduced, because their
+results depend on the build: OpenCV itself is called.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ MIN_REGION_SOURCE_SIDE = 720  # pixels
 MAX_REGION_WIDTH_FRACTION = 2 / 3  # of the resized image
 
 # One matrix product computes `TILE_PIXELS` output pixels in each of `TILE_LINES` rows or columns. BLAS computes such
-# small ones in the calling thread. Its own threads would busy-wait and compete with decoding and inference.
+# small products in the calling thread. BLAS's own threads would busy-wait and compete with decoding and inference.
 TILE_LINES = 64
 TILE_PIXELS = 8
 
@@ -72,29 +72,35 @@ def resize_region(
     """
     if backend == "opencv":
         return crop_region(_resize_with_opencv(images, size, interpolation), start, region)
-    library = get_array_module(images)
+    is_array = isinstance(images, np.ndarray)
     source = images.shape[-2:]
-    is_float = not interpolation or backend == "pytorch-float"
-    is_pil = bool(interpolation) and backend == "pil"
-    is_height_first = is_float or (is_pil and _pil_resizes_height_first(source, size))
-    if is_pil and library is np and (is_height_first or not _is_region_faster(source, size, region)):
-        image = PIL.Image.fromarray(images.transpose(1, 2, 0))
-        resized = np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()]))
-        return crop_region(channels_first(resized), start, region)
+    is_height_first = False
+    if interpolation and backend == "pil":
+        is_height_first = _pil_resizes_height_first(source, size)
+        if is_array and (is_height_first or not _is_region_faster(source, size, region)):
+            return crop_region(_resize_with_pil(images, size, interpolation), start, region)
     vertical, horizontal = (
         _get_axis_filter(source[axis], size[axis], start[axis], region[axis], interpolation, backend, scale)
         for axis in (0, 1)
     )
     images = images[..., vertical.needed, horizontal.needed]
-    if not is_float and library is np:
+    is_float = not interpolation or backend == "pytorch-float"
+    if is_float:
+        images = vertical.interpolate(images, axis=-2)
+        return horizontal.interpolate(images, axis=-1)
+    if is_array:
         transposed = horizontal.multiply(images).swapaxes(-1, -2)
         return vertical.multiply(transposed).swapaxes(-1, -2)
-    steps = [(-1, horizontal), (-2, vertical)]
     if is_height_first:
-        steps.reverse()
-    for axis, axis_filter in steps:
-        images = axis_filter.interpolate(images, axis) if is_float else axis_filter.accumulate(images, axis)
-    return images
+        images = vertical.accumulate(images, axis=-2)
+        return horizontal.accumulate(images, axis=-1)
+    images = horizontal.accumulate(images, axis=-1)
+    return vertical.accumulate(images, axis=-2)
+
+
+def _resize_with_pil(pixels: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
+    image = PIL.Image.fromarray(pixels.transpose(1, 2, 0))
+    return channels_first(np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()])))
 
 
 def _resize_with_opencv(image: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
@@ -172,7 +178,7 @@ def _compute_pytorch_float_taps(source: int, size: int, mode: str) -> Taps:
 
 
 def _compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Taps:
-    """Return the taps of `interpolate(antialias=True)` on uint8, or for "nearest" those of its "nearest-exact"."""
+    """Return the taps of `interpolate(antialias=True)` on uint8. "nearest" means the mode "nearest-exact"."""
     if interpolation == "nearest":
         nearest = np.minimum((_sample_positions(source, size, None) + 0.5).astype(np.int64), source - 1)
         return Taps(nearest[None], np.full((1, size), 1 << WEIGHT_BITS, np.int32))
@@ -212,7 +218,7 @@ def _cubic(x: Floats) -> Floats:
 
 
 def _sharp_cubic(x: Floats) -> Floats:
-    """The same with a = -0.75, which PyTorch uses without antialiasing. For distances up to 2."""
+    """Keys' kernel with a = -0.75, which PyTorch uses without antialiasing. For distances up to 2."""
     return np.where(x < 1, (1.25 * x - 2.25) * x * x + 1, ((3.75 - 0.75 * x) * x - 6) * x + 3)
 
 

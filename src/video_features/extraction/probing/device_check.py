@@ -42,8 +42,8 @@ def find_device_fault(
 ) -> str | None:
     """Return why the models must not run on a device, or None if they agree with the CPU.
 
-    A finished comparison is cached for these weights, settings, library versions and operating system. An error is not,
-    because it may not last, such as a lack of memory.
+    A finished comparison is cached for these weights, settings, library versions and operating system. An error is not
+    cached, because it may be temporary, such as a lack of memory.
 
     Args:
         specs: Each stream and its model, in the order of computation.
@@ -91,6 +91,7 @@ def make_test_frame(shift: int) -> RGB:
 def _compare_with_cpu(
     specs: Sequence[tuple[Stream, ModelSpec]], device: Device, *, has_frames: bool, num_samples: int | None
 ) -> str | None:
+    """Run each model on the device and on the CPU. Describe the first mismatch, or return None if all models agree."""
     embeddings: dict[str, Array] = {}  # from the CPU, by stream key
     for stream, spec in specs:
         indices = range(stream.window.size + BATCH_SIZE - 1)  # each window starts one item later

@@ -1,6 +1,7 @@
 """Turns the files, classes and modules among a user's arguments into features.
 
-This runs the files. Never pass it text that was read from an output folder, a config file or a recipe.
+Model files are executed. Never pass these functions a name that was read from an output folder, a config file or a
+recipe.
 """
 
 from __future__ import annotations
@@ -47,22 +48,27 @@ def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str],
         if _is_module(model):
             feature = _open_module(model, keywords)
             settings = {key: value for key, value in settings.items() if key not in MODULE_KEYWORDS}
-        elif isinstance(model, type):
-            feature = _open_class(model)
-        elif isinstance(model, str | os.PathLike) and is_model_file(os.fspath(model)):
-            feature = open_feature(os.fspath(model))
-        elif callable(model):
-            raise SettingsError(
-                f"{getattr(model, '__qualname__', type(model).__name__)} is not a torch.nn.Module",
-                hints=["pass a module that holds the model as an attribute, and calls it in `forward`"],
-            )
         else:
-            feature = model
+            feature = _open_class_or_file(model)
         if isinstance(feature, CustomFeature) and not feature.file and "runtime" not in settings:
             # A model in memory changes too often for a conversion to pay off, and may not be traceable.
             settings = {f"{feature}.runtime": "torch", **settings}
         features.append(feature)
     return registry.split(features), settings
+
+
+def _open_class_or_file(model: Any) -> Any:
+    """Return the feature of a class or a model file. Any other value is returned for `registry.split` to check."""
+    if isinstance(model, type):
+        return _open_class(model)
+    if isinstance(model, str | os.PathLike) and is_model_file(os.fspath(model)):
+        return open_feature(os.fspath(model))
+    if callable(model):
+        raise SettingsError(
+            f"{getattr(model, '__qualname__', type(model).__name__)} is not a torch.nn.Module",
+            hints=["pass a module that holds the model as an attribute, and calls it in `forward`"],
+        )
+    return model
 
 
 def _is_module(value: object) -> bool:
@@ -71,10 +77,12 @@ def _is_module(value: object) -> bool:
 
 
 def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
+    """Return the feature of an `nn.Module`. The settings decide whether the module gets frames, clips or audio."""
     from .torch_module import wrap_module
 
     name = keywords.get("name", DEFAULT_MODULE_NAME)
     _check_name(name, type(module).__name__)
+    # A setting may be given as `stack_size`, as `NAME.stack_size`, or in a dictionary under `NAME`.
     section = keywords.get(name)
     settings = {key.removeprefix(f"{name}."): value for key, value in keywords.items()}
     if isinstance(section, Mapping):
@@ -85,6 +93,7 @@ def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
 
 
 def _open_class(cls: type) -> str:
+    """Return the feature of a `ModelFamily` subclass: its plain name if it is registered, or else a `CustomFeature`."""
     from ..base import ModelFamily, adapt_legacy_constructor  # keeps --help fast
     from .object_digest import identify_model
 

@@ -27,7 +27,7 @@ FamilyLoader = Callable[[], "type[ModelFamily]"]
 
 @dataclass
 class ModelIdentity:
-    """What identifies a user's model besides its digest. Workers get it too.
+    """What identifies a user's model besides its digest. It is sent to worker processes with the model.
 
     Attributes:
         parts: For a model in memory, the digest of each tensor and attribute, by name.
@@ -107,7 +107,7 @@ class PackedSettings:
 
 
 def is_library_path(path: str | Path) -> bool:
-    """Return whether a path belongs to Python, an installed package or this one, as opposed to the user's own code."""
+    """Return whether a path belongs to Python, an installed package or this package, and not to the user's code."""
     resolved = Path(path).resolve()
     return "site-packages" in resolved.parts or any(map(resolved.is_relative_to, _list_library_folders()))
 

@@ -19,6 +19,8 @@ log = logging.getLogger(__name__)
 
 
 def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
+    """Mark the streams as the user's own, and add the digest of the user's code to their configuration."""
+
     @cache  # several streams may share their input
     def tie(stream: Stream) -> Stream:
         over = None if stream.over is None else tie(stream.over)
@@ -29,7 +31,7 @@ def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
 
 
 def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
-    """Give each probed stream its signature. A worker's model must agree with that of the process that sent it."""
+    """Give each probed stream its signature. In a worker, also check it against the parent process's signature."""
     identity = feature.identity
     for stream in extractor.streams:
         slot = stream.vf_model_slot
@@ -54,4 +56,4 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
             raise SettingsError(message)
         log.warning(message)  # a class may have random weights on purpose
         if not slot.probe.test_result.is_deterministic:  # a worker lacks the program's seed
-            slot.signature = first  # which the next run compares with
+            slot.signature = first  # the next run compares its own signature with the saved signature

@@ -52,7 +52,7 @@ def check_not_a_model_file(name: str) -> None:
 
 
 def open_model_file(argument: str) -> CustomFeature:
-    """Run a file, and return its feature. Raises SettingsError if that fails, or if it is unclear which is meant."""
+    """Run a file, and return its feature. Raises SettingsError if the file fails, or its model is ambiguous."""
     match = FILE_ARGUMENT.fullmatch(argument)
     assert match is not None
     path = Path(os.path.realpath(os.path.expanduser(match["path"])))  # noqa: PTH111  # keeps an unknown `~user`
@@ -93,7 +93,7 @@ class ModelFile:
 
 @cache
 def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
-    """Return the module, and the folders from which it may import the user's own code."""
+    """Execute a model file. Return its module, and the folders from which it may import the user's own code."""
     if _find_imports(path, source, [path.parent]):
         sys.path.insert(0, str(path.parent))  # as for a script. It stays, because methods may import later
     module = ModuleType(f"_model_file_{short_hash(repr((str(path), source)))}")
@@ -125,11 +125,8 @@ def _hash_file(file: Path) -> str:
 
 
 def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
-    """Return the name of the family's class. `requested` is that of a class or of its feature."""
-    from ..base import ModelFamily  # keeps --help fast
-
-    classes = {name: value for name, value in vars(module).items() if isinstance(value, ABCMeta)}
-    families = {name: cls for name, cls in classes.items() if issubclass(cls, ModelFamily)}
+    """Return the name of the family's class. `requested` is a class name, a feature name, or None."""
+    families = _find_families(module)
     if requested is not None and requested in families:
         return requested
     defined = [name for name, cls in families.items() if cls.__module__ == module.__name__]
@@ -137,15 +134,29 @@ def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
         raise SettingsError(
             f"{file} defines no model", hints=["add a subclass of FrameModel, ClipModel, AudioModel or VideoModel"]
         )
-    # The others are shared base classes. If there are only such, later errors say what they lack.
-    complete = [name for name in defined if hasattr(families[name], "name") and not inspect.isabstract(families[name])]
+    # Incomplete classes are shared bases. If no class is complete, later errors report what is missing.
+    complete = [name for name in defined if _is_complete(families[name])]
     candidates = complete or defined
-    matches = [name for name in candidates if requested in (None, getattr(families[name], "name", None))]
+    matches = candidates
+    if requested is not None:
+        matches = [name for name in candidates if getattr(families[name], "name", None) == requested]
     if len(matches) == 1:
         return matches[0]
     cause = f"{file} defines several models" if matches else f"{file} has no model {requested}"
     choices = " or ".join(f"{file}:{name}" for name in candidates)
     raise SettingsError(cause, hints=[f"write {choices}"])
+
+
+def _find_families(module: ModuleType) -> dict[str, type[ModelFamily]]:
+    """Return the subclasses of `ModelFamily` that a module defines or imports, by their names in the module."""
+    from ..base import ModelFamily  # keeps --help fast
+
+    classes = {name: value for name, value in vars(module).items() if isinstance(value, ABCMeta)}
+    return {name: cls for name, cls in classes.items() if issubclass(cls, ModelFamily)}
+
+
+def _is_complete(family: type[ModelFamily]) -> bool:
+    return hasattr(family, "name") and not inspect.isabstract(family)
 
 
 def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> list[str]:
@@ -170,7 +181,7 @@ def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> list[st
 def _find_imports(path: Path | None, source: bytes, folders: Sequence[Path]) -> dict[str, Path]:
     """Return the modules in `folders` that a file imports, directly or not, by name.
 
-    This reads the import statements, because those in `build_model` do not run once the model is converted.
+    This parses the source, because the imports inside `build_model` do not run once the model is converted.
     """
     found: dict[str, Path] = {}
     seen = set()

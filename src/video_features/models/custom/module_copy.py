@@ -1,7 +1,7 @@
 """Copies a `torch.nn.Module`, so that running the copy neither reads nor changes the original.
 
-`deepcopy` shares functions. After it, this hook would fill the original's dictionary, and the copy would return
-whatever its own held at the time:
+`deepcopy` shares functions. In a deep copy, this hook would still fill the original's dictionary, and the copy would
+return the stale contents of its own dictionary:
 
     self.layer.register_forward_hook(lambda layer, inputs, output: self.outputs.update(layer=output))
 """
@@ -26,7 +26,7 @@ Copies = dict[int, Any]  # by the id of the original, as in the memo of `deepcop
 
 def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
     """Return a copy whose hooks and replaced methods refer to the copy."""
-    # `deepcopy` would take as much GPU memory again, and rejects computed tensors, such as those of `weight_norm`.
+    # `deepcopy` would take as much GPU memory again, and rejects computed tensors, such as `weight_norm`'s weights.
     copies: Copies = {}
     for parameter in module.parameters():
         copies[id(parameter)] = nn.Parameter(copy_tensor(parameter), requires_grad=False)
@@ -45,11 +45,11 @@ def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> n
 
 
 def register_in_process(module: nn.Module) -> None:
-    """Restore what building a module leaves in its process, and unpickling does not."""
+    """Restore the process-wide state that building a module sets up, but unpickling the module does not."""
     pretrained = getattr(sys.modules.get("transformers.modeling_utils"), "PreTrainedModel", None)
     for submodule in module.modules():
         for hook_id in (*submodule._forward_hooks, *submodule._forward_pre_hooks):
-            RemovableHandle.next_id = max(RemovableHandle.next_id, hook_id + 1)  # or a new hook would replace this one
+            RemovableHandle.next_id = max(RemovableHandle.next_id, hook_id + 1)  # or a new hook would reuse this ID
         if pretrained is not None and isinstance(submodule, pretrained):  # registers where its hidden states are
             pretrained.__init__(object.__new__(type(submodule)), copy.deepcopy(submodule.config))
 
@@ -97,11 +97,9 @@ def _rebind_all(values: Iterable[Any], copies: Copies) -> tuple[Any, ...]:
 
 
 def _rebind_function(function: FunctionType, copies: Copies) -> FunctionType:
+    """Return a function whose globals, defaults and closure refer to the copied objects, and not to the originals."""
     code, namespace = function.__code__, function.__globals__
-    names = []
-    if not is_library_path(code.co_filename):
-        loaded = (item.argval for item in iter_instructions(code) if item.opname == "LOAD_GLOBAL")
-        names = [name for name in loaded if name in namespace]
+    names = _list_used_globals(function)
     used_globals = _rebind_all([namespace[name] for name in names], copies)
     defaults = _rebind_all(function.__defaults__ or (), copies)
     closure = _rebind_all(function.__closure__ or (), copies)
@@ -112,3 +110,11 @@ def _rebind_function(function: FunctionType, copies: Copies) -> FunctionType:
     rebound = FunctionType(code, namespace, None, defaults or function.__defaults__, closure or function.__closure__)
     rebound.__kwdefaults__ = function.__kwdefaults__
     return rebound
+
+
+def _list_used_globals(function: FunctionType) -> list[str]:
+    """Return the names of the globals that a user's function reads. For a library's function, return no names."""
+    if is_library_path(function.__code__.co_filename):
+        return []
+    loaded = (item.argval for item in iter_instructions(function.__code__) if item.opname == "LOAD_GLOBAL")
+    return [name for name in loaded if name in function.__globals__]

@@ -56,7 +56,7 @@ def read_original_entries(container: Container) -> dict[Any, Any]:
     for key, value in (entries | earlier).items():
         if value is not _ABSENT:
             original[key] = value
-        elif not isinstance(key, str):  # an index or a module: later passes have appended further ones
+        elif not isinstance(key, str):  # a pass appended this index or module, so all later entries are from passes
             break
     return original
 

@@ -34,7 +34,7 @@ def get_stable_state(instance: Any) -> dict[str, Any]:
 
 
 def make_stable_dataclass(cls: Any) -> type:
-    """Return a dataclass with the methods that Python would generate for the user's without our later fields."""
+    """Return a dataclass with the methods that Python would generate for the user's class without our later fields."""
     namespace = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, "__annotations__": {}}
     for name in _list_stable_names(cls):
         field = cls.__dataclass_fields__.get(name) or cls.__dataclass_fields__[f"vf_{name}"]
@@ -47,7 +47,7 @@ def make_stable_dataclass(cls: Any) -> type:
 
 
 def _list_stable_names(cls: Any) -> list[str]:
-    """Return our listed fields and all of the user's, in the order in which dataclasses inherit them."""
+    """Return our listed fields and all of the user's fields, in the order in which dataclasses inherit them."""
     names = []
     for base in reversed(cls.__mro__[1:]):
         names += _list_stable_names(base)

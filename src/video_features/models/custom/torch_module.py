@@ -43,7 +43,7 @@ class _Snapshot:
     """A copy of a module for inference: on the CPU, in float32, and without the wrappers of training.
 
     Attributes:
-        half_layers: The submodules that had weights in half precision. The user's code may cast their inputs to it.
+        half_layers: The submodules that had weights in half precision. The user's code may give them such inputs.
         gpu_attributes: The tensors that were on a GPU, and that `Module.to` would not move back.
     """
 
@@ -54,7 +54,7 @@ class _Snapshot:
     def build_model(self) -> nn.Module:
         """Return a copy that shares only the parameters: a model with a state writes to its other tensors."""
         register_in_process(self.module)
-        model = copy_module(self.module, lambda one: one.detach() if isinstance(one, nn.Parameter) else one.clone())
+        model = copy_module(self.module, _share_if_parameter)
         for name in self.half_layers:
             model.get_submodule(name).register_forward_pre_hook(_cast_half_inputs)
         for name, attribute in self.gpu_attributes:
@@ -63,10 +63,16 @@ class _Snapshot:
         return model
 
 
+def _share_if_parameter(tensor: Tensor) -> Tensor:
+    return tensor.detach() if isinstance(tensor, nn.Parameter) else tensor.clone()
+
+
 def _cast_half_inputs(layer: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
-    return tuple(
-        one.float() if _is_half(one) and not torch.is_autocast_enabled(one.device.type) else one for one in inputs
-    )
+    cast = []
+    for value in inputs:
+        needs_cast = _is_half(value) and not torch.is_autocast_enabled(value.device.type)
+        cast.append(value.float() if needs_cast else value)
+    return tuple(cast)
 
 
 def _is_half(value: object) -> bool:
@@ -169,9 +175,9 @@ def _take_snapshot(module: nn.Module) -> _Snapshot:
         is_scripted = hasattr(layer, "_c")  # TorchScript has no hooks
         if not is_scripted and any(map(_is_half, layer.parameters(recurse=False))):
             half_layers.append(name)
-        gpu_attributes += [
-            (name, key) for key, one in vars(layer).items() if isinstance(one, Tensor) and not one.is_cpu
-        ]
+        for attribute, value in vars(layer).items():
+            if isinstance(value, Tensor) and not value.is_cpu:
+                gpu_attributes.append((name, attribute))
     return _Snapshot(snapshot, half_layers, gpu_attributes)
 
 
@@ -200,7 +206,7 @@ def _adapt_frame_transform(transform: Transform | None) -> Transform:
 
 
 def _warn_if_temporal(transform: Transform) -> None:
-    """Warn if a transform treats a clip, (T, 3, H, W), differently from its frames, which are all that it gets."""
+    """Warn if a transform treats a clip, (T, 3, H, W), differently from the single frames that it will get."""
     clip = torch.from_numpy(np.stack([make_test_frame(8 * index) for index in range(5)])).permute(0, 3, 1, 2)
     try:
         whole, again = (_to_array(transform(clip.clone())) for _ in range(2))
@@ -208,7 +214,9 @@ def _warn_if_temporal(transform: Transform) -> None:
     except Exception as error:  # raised by the user's transform
         log.debug("The transform does not take clips: %s", format_exception(error))
         return
-    if whole.ndim != clip.ndim or not whole.size or not np.array_equal(whole, again):  # the probe reports randomness
+    returns_clip = whole.ndim == clip.ndim and whole.size > 0
+    is_random = not np.array_equal(whole, again)  # the probe warns about a random transform
+    if not returns_clip or is_random:
         return
     if all(measure_difference(np.concatenate(frames, time_axis), whole) > TOLERANCE for time_axis in (0, 1)):
         cause = "the transform gets single frames, so what it does across the frames of a clip has no effect"

@@ -20,9 +20,9 @@ from .vocabulary import Vocabulary
 from .voice_activity import Floats
 from .words import FRAME
 
-# Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
+# Whisper's own rule: a window has no speech if the model predicts no speech and is unsure of its text.
 NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
-# A text is in a loop once it ends in this many copies of some tokens, and these add up to this many tokens.
+# A text is in a loop once it ends in at least MIN_LOOP_COPIES copies of a phrase, with MIN_LOOP_TOKENS tokens in total.
 MIN_LOOP_COPIES, MIN_LOOP_TOKENS = 3, 20
 
 
@@ -31,8 +31,8 @@ class Hypothesis:
     """The text tokens of one window.
 
     Attributes:
-        log_probabilities: One per token, and a last one for the step that ended the text.
-        attention: Likewise, the cross-attention (heads, frames) of each step.
+        log_probabilities: One value per token, and a last value for the step that ended the text.
+        attention: The cross-attention (heads, frames) of each step, including the step that ended the text.
         is_complete: Whether the model ended the text. Otherwise it was in a loop, or its context was full.
     """
 
@@ -41,8 +41,16 @@ class Hypothesis:
     attention: list[Floats] = field(default_factory=list)
     is_complete: bool = False
 
+    def append_token(self, token: int) -> bool:
+        """Add a token, and return whether decoding can continue. If the text now loops, remove the repeats."""
+        self.tokens.append(token)
+        num_repeated = count_repeated_tokens(self.tokens)
+        if num_repeated:
+            self.truncate(len(self.tokens) - num_repeated)
+        return num_repeated == 0
+
     def truncate(self, num_tokens: int) -> None:
-        """Keep the first tokens. The step after them becomes the one that ended the text."""
+        """Keep the first tokens. The step that follows them counts as the step that ended the text."""
         del self.tokens[num_tokens:]
         del self.log_probabilities[num_tokens + 1 :]
         del self.attention[num_tokens + 1 :]
@@ -66,7 +74,7 @@ class BatchDecoder:
         self._cache = [session.zeros((size, heads, vocabulary.max_tokens, width), like) for like in self._audio]
 
     def classify(self, ignored: Sequence[Sequence[range]] = ()) -> tuple[Floats, Floats]:
-        """Return the probabilities of `vocabulary.languages` (B, languages), and those of no speech (B,).
+        """Return the probabilities of `vocabulary.languages` (B, languages), and the probability of no speech (B,).
 
         Args:
             ignored: For each window, the ranges of samples that the decoder does not attend to.
@@ -91,14 +99,14 @@ class BatchDecoder:
         active = {row: hypothesis for row, hypothesis in enumerate(hypotheses) if row not in skipped}
         if not active:
             return hypotheses
-        *forced, tokens = zip(*prefixes, strict=True)  # by position; only the last one's output is needed
+        # Feed the prefixes, position by position. Only the output after their last token is needed.
+        *forced, tokens = zip(*prefixes, strict=True)
         for position, column in enumerate(forced):
             self._step(column, position, self._no_mask)
-        bias = np.zeros(end + 1, np.float32)  # no special token other than the end is ever generated
-        bias[[token for token in vocabulary.suppressed if token < end]] = -np.inf
+        bias = self._make_suppression_bias()
         for position in range(len(forced), vocabulary.max_tokens):
             logits, attention = self._step(tokens, position, self._no_mask)
-            scores = logits[:, : end + 1] + bias
+            scores = logits[:, : end + 1] + bias  # no special token other than the end is ever generated
             if position == len(forced):  # a text has at least one token
                 scores[:, end] = -np.inf
             log_probabilities = _log_softmax(scores)
@@ -110,13 +118,19 @@ class BatchDecoder:
                 if hypothesis.is_complete or position == vocabulary.max_tokens - 1:
                     del active[row]
                     continue
-                hypothesis.tokens.append(tokens[row])
-                if repeated := count_repeated_tokens(hypothesis.tokens):
-                    hypothesis.truncate(len(hypothesis.tokens) - repeated)
+                can_continue = hypothesis.append_token(tokens[row])
+                if not can_continue:
                     del active[row]
             if not active:
                 break
         return hypotheses
+
+    def _make_suppression_bias(self) -> Floats:
+        """Return what to add to the logits of the text tokens and the end token: -inf for a suppressed token."""
+        end = self._vocabulary.end
+        bias = np.zeros(end + 1, np.float32)
+        bias[[token for token in self._vocabulary.suppressed if token < end]] = -np.inf
+        return bias
 
     def _step(self, tokens: Sequence[int], position: int, mask: npt.NDArray[np.int64]) -> tuple[Floats, Floats]:
         """Return the logits (B, vocabulary) and the cross-attention (B, heads, frames) after one more token."""

@@ -1,4 +1,4 @@
-"""Transcribes a batch of windows into timed words, and retries those that Whisper gets wrong in a detectable way."""
+"""Transcribes a batch of windows into timed words, and retries the windows in which Whisper detectably fails."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from .words import align_tokens, group_tokens, list_speech_frames, measure_unatt
 
 log = logging.getLogger(__name__)
 
-# The model is often fairly sure of a single invented word, so for this little speech its first verdict is enough.
+# The model is often fairly sure of a single invented word, so for brief speech only the no-speech probability counts.
 BRIEF_SPEECH, BRIEF_NO_SPEECH_PROBABILITY = SAMPLE_RATE, 0.75
 MAX_UNATTENDED_SPEECH = 2 * SAMPLE_RATE  # more means that the model skipped words
 MAX_RETRY_DEPTH = 2
@@ -86,7 +86,7 @@ class Transcriber:
         return [results[excerpt.context] for _, excerpt in batch]
 
     def _transcribe(self, session: Session, tasks: Sequence[_Task], size: int) -> list[TimedEmbedding]:
-        """Transcribe any number of windows. One that fails, or has several languages, is transcribed in parts."""
+        """Transcribe any number of windows. A window that fails, or has several languages, is split into parts."""
         attempts: list[_Attempt] = []
         for start in range(0, len(tasks), size):
             attempts += self._attempt(session, tasks[start : start + size], size)
@@ -110,7 +110,7 @@ class Transcriber:
         if self.vocabulary.languages and tasks[0].language is None:
             detector = LanguageDetector(session, self.vocabulary, self.compute_spectrogram, size)
             detected = detector.detect(decoder, [task.window for task in tasks], probabilities)
-            # A task takes the language token of its first part, which is the only one unless it is mixed.
+            # A task takes the language token of its first part, as only a mixed window has further parts.
             tasks = [replace(task, language=found.parts[0][1]) for task, found in zip(tasks, detected, strict=True)]
         mixed = {row for row, found in enumerate(detected) if len(found.parts) > 1}
         hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=mixed)
@@ -118,22 +118,29 @@ class Transcriber:
         for row, (task, hypothesis, found) in enumerate(zip(tasks, hypotheses, detected, strict=True)):
             if row in mixed or _is_invented(task.window, hypothesis, float(no_speech[row])):
                 hypothesis = Hypothesis(is_complete=True)
-            attempt = _Attempt(self._to_words(task, hypothesis), [task.get_part_span(part) for part in found.doubtful])
-            if row in mixed:
-                attempt.parts = [self._with_window(task, part, language=token) for part, token in found.parts]
-            elif self._should_retry(task.window, hypothesis, task.depth):
-                halves = task.window.cut(len(task.window.samples) * 2 // 3, overlap=not self.translate)
-                attempt.parts = [self._with_window(task, half, depth=task.depth + 1) for half in halves]
-            elif not hypothesis.is_complete:
-                _warn_incomplete(attempt.result)
-            attempts.append(attempt)
+            attempts.append(self._review(task, hypothesis, found))
         return attempts
+
+    def _review(self, task: _Task, hypothesis: Hypothesis, languages: WindowLanguages) -> _Attempt:
+        """Convert a window's text to words. If the window has several languages or has failed, also split it."""
+        words = self._to_words(task, hypothesis)
+        attempt = _Attempt(words, doubtful=[task.get_part_span(part) for part in languages.doubtful])
+        if len(languages.parts) > 1:
+            attempt.parts = [self._with_window(task, part, language=token) for part, token in languages.parts]
+        elif self._should_retry(task.window, hypothesis, task.depth):
+            max_length = len(task.window.samples) * 2 // 3  # more than half, so that the cut can fall in a pause
+            halves = task.window.cut(max_length, overlap=not self.translate)
+            attempt.parts = [self._with_window(task, half, depth=task.depth + 1) for half in halves]
+        elif not hypothesis.is_complete:
+            _warn_incomplete(words)
+        return attempt
 
     def _build_prefix(self, language: int | None) -> list[int]:
         """Return the tokens that precede the text: the prompt, the start, the language and task, and no timestamps."""
         vocabulary = self.vocabulary
         prompt = [vocabulary.previous, *self.prompt] if self.prompt else []
-        task = [] if language is None else [language, vocabulary.translate if self.translate else vocabulary.transcribe]
+        task_token = vocabulary.translate if self.translate else vocabulary.transcribe
+        task = [] if language is None else [language, task_token]
         return [*prompt, vocabulary.start, *task, vocabulary.no_timestamps]
 
     def _should_retry(self, window: SpeechWindow, hypothesis: Hypothesis, depth: int) -> bool:
@@ -190,7 +197,7 @@ def _warn_doubtful_language(span: EmbeddingSpan, result: TimedEmbedding) -> None
 
 
 def _warn_incomplete(result: TimedEmbedding) -> None:
-    """Quote the text, since a batch spans videos and a window does not know its own."""
+    """The warning quotes the text in place of the video's name, which is unknown here because a batch spans videos."""
     text = "".join(step.text for step in result.steps).strip()
     log.warning(
         "speech: Whisper's text for %.1f-%.1f s loops or does not end, so words may be missing from %s",

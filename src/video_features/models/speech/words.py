@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import groupby, pairwise
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -31,9 +32,9 @@ Indices = npt.NDArray[np.intp]
 
 # Lengths in samples, 16 per millisecond.
 FRAME = 320  # of the encoder
-ATTENTION_LEAD = 320  # the attention turns to a word this long before the previous one has ended
+ATTENTION_LEAD = 320  # the attention turns to a word this long before the previous word has ended
 MIN_WORD = 960
-MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most the first, plus the second per token
+MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most MAX_WORD, plus MAX_TOKEN per token
 LEVEL_FRAME, MIN_GAP = 160, 480  # for finding silences between words
 GAP_REACH = 1600  # how long after the attention's boundary such a silence may start
 
@@ -135,7 +136,7 @@ def _filter_median(values: Floats) -> Floats:
 def _find_monotonic_path(scores: Floats) -> list[int]:
     """Return the first column of each row, for the division of the columns with the highest total score."""
     totals = np.pad(scores.cumsum(axis=1, dtype=np.float64), ((0, 0), (1, 0)))
-    # gains[row, column] + totals[row, stop] is the best score of the rows so far, if this one has `column:stop`.
+    # gains[row, column] + totals[row, stop] is the best score of the rows so far, if this row has `column:stop`.
     gains = np.empty_like(totals)
     best = np.full(totals.shape[1], -np.inf)  # by the column at which the previous row stops
     best[0] = 0
@@ -153,23 +154,32 @@ def _find_monotonic_path(scores: Floats) -> list[int]:
 def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], samples: Floats) -> list[range]:
     """Return the samples of each word, given the frames of its tokens. A word lies within one region."""
     starts = [region.start for region in regions]
-    placed: list[tuple[int, range, int]] = []  # region, attended samples, longest duration
-    for tokens in words:
-        times = np.concatenate(tokens) * FRAME
-        owners = np.searchsorted(starts, times, side="right") - 1
-        # The attention turns to a word when the previous one ends, so only its end identifies its region.
-        owner = int(owners[-min(OWNER_FRAMES, len(owners))])
-        first, last = times[owners == owner][[0, -1]].tolist()
-        placed.append((owner, range(first, last + FRAME), MAX_WORD + MAX_TOKEN * len(tokens)))
+    located = [_locate_word(tokens, starts) for tokens in words]
     spans: list[range] = []
-    for owner, group in groupby(placed, key=lambda word: word[0]):
+    for owner, group in groupby(located, key=lambda word: word.region_index):
         _, attended, limits = zip(*group, strict=True)
         first, *others = _divide_region(regions[owner], attended, samples)
-        # A region may start or end with something other than speech.
+        # A region may start or end with something other than speech, so no word may exceed its maximum length.
         start = max(first.start, min(attended[0].start, first.stop - limits[0]))
         first = first[start - first.start :]
         spans += (span[:limit] for span, limit in zip([first, *others], limits, strict=True))
     return spans
+
+
+class _LocatedWord(NamedTuple):
+    region_index: int
+    attended: range  # the samples of that region to which the word's tokens attend
+    max_length: int  # in samples
+
+
+def _locate_word(token_frames: Sequence[Indices], region_starts: Sequence[int]) -> _LocatedWord:
+    times = np.concatenate(token_frames) * FRAME
+    owners = np.searchsorted(region_starts, times, side="right") - 1  # the region of each frame
+    # The attention turns to a word when the previous word ends, so only a word's end identifies its region.
+    owner = int(owners[-min(OWNER_FRAMES, len(owners))])
+    times_in_region = times[owners == owner].tolist()
+    attended = range(times_in_region[0], times_in_region[-1] + FRAME)
+    return _LocatedWord(owner, attended, MAX_WORD + MAX_TOKEN * len(token_frames))
 
 
 def _divide_region(region: range, attended: Sequence[range], samples: Floats) -> list[range]:
@@ -177,13 +187,17 @@ def _divide_region(region: range, attended: Sequence[range], samples: Floats) ->
     shortest = min(MIN_WORD, len(region) // len(attended))
     spans, start = [], region.start
     for index, (word, following) in enumerate(pairwise(attended), 1):
-        earliest, latest = start + shortest, region.stop - shortest * (len(attended) - index)
+        # The boundary must leave the shortest length to this word and to each later word.
+        earliest = start + shortest
+        latest = region.stop - shortest * (len(attended) - index)
         boundary = min(max(following.start + ATTENTION_LEAD, earliest), latest)
+        # Prefer the longest silence near the boundary.
+        latest_gap_start = boundary + GAP_REACH
+        latest_gap_stop = min(following.stop + ATTENTION_LEAD - shortest, latest)
         gaps = [
             gap
             for gap in _find_gaps(word, following, samples)
-            if earliest <= gap.start <= boundary + GAP_REACH
-            and word.stop <= gap.stop <= min(following.stop + ATTENTION_LEAD - shortest, latest)
+            if earliest <= gap.start <= latest_gap_start and word.stop <= gap.stop <= latest_gap_stop
         ]
         gap = max(gaps, key=len, default=range(boundary, boundary))
         spans.append(range(start, gap.start))
@@ -232,17 +246,33 @@ class WordJoiner:
 
 
 def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEmbedding, TimedEmbedding]:
-    """Remove the words that two overlapping windows both have, and those that their edges cut.
+    """Remove the words that two overlapping windows both have, and the words that the windows' edges cut off.
 
-        first     … over the lazy do
-        second        er the lazy dog and …
-        result    … over the | lazy dog and …
+    first     … over the lazy do
+    second        er the lazy dog and …
+    result    … over the | lazy dog and …
+    """
+    if second.span.seconds >= first.span.end_seconds:
+        return first, second
+    kept, dropped = _find_seam(first, second)
+    before, after = list(first.steps[:kept]), list(second.steps[dropped:])
+    if before and after and before[-1].end_seconds > after[0].seconds:  # the two windows' times differ slightly
+        left, right = before[-1], after[0]
+        seam = (max(left.seconds, right.seconds) + min(left.end_seconds, right.end_seconds)) / 2
+        before[-1] = replace(left, end_seconds=seam)
+        after[0] = replace(right, seconds=seam)
+    return (
+        replace(first, value=first.value[:kept], steps=tuple(before)),
+        replace(second, value=second.value[dropped:], steps=tuple(after)),
+    )
 
-    The seam follows the word nearest to the middle of the overlap on which both agree, or else lies at that middle.
+
+def _find_seam(first: TimedEmbedding, second: TimedEmbedding) -> tuple[int, int]:
+    """Return how many words of `first` to keep and of `second` to drop, so that the windows no longer overlap.
+
+    The best seam follows a word that both windows have at nearly the same time, near the middle of the overlap.
     """
     start, end = second.span.seconds, first.span.end_seconds
-    if start >= end:
-        return first, second
     middle = (start + end) / 2
     first_times = [(span.seconds + span.end_seconds) / 2 for span in first.steps]
     second_times = [(span.seconds + span.end_seconds) / 2 for span in second.steps]
@@ -258,17 +288,8 @@ def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEm
                 matches.append((abs(time - middle) + 2 * distance, index + 1, other_index + 1))
     if matches:
         _, kept, dropped = min(matches)
-    else:
-        kept = sum(time < middle for time in first_times)
-        dropped = sum(time < middle for time in second_times)
-    before, after = list(first.steps[:kept]), list(second.steps[dropped:])
-    if before and after and before[-1].end_seconds > after[0].seconds:  # the two windows' times differ slightly
-        seam = (max(before[-1].seconds, after[0].seconds) + min(before[-1].end_seconds, after[0].end_seconds)) / 2
-        before[-1], after[0] = replace(before[-1], end_seconds=seam), replace(after[0], seconds=seam)
-    return (
-        replace(first, value=first.value[:kept], steps=tuple(before)),
-        replace(second, value=second.value[dropped:], steps=tuple(after)),
-    )
+        return kept, dropped
+    return sum(time < middle for time in first_times), sum(time < middle for time in second_times)
 
 
 def _normalize(word: str) -> str:
