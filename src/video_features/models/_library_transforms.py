@@ -97,7 +97,7 @@ def _parse_transform(transform: Any) -> dict[str, Any]:
         "resize": tuple(transform.resize_size),
         "interpolation": "" if is_video else interpolation,
         "rounds_levels": is_video,
-        "crop": crop if is_video else crop * 2,
+        "crop": crop if is_video else (*crop, *crop),
         **_parse_normalization(transform),
     }
 

@@ -157,7 +157,7 @@ class Settings(AudioSettings):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WaveformStream(Stream):
-    """Takes audio of any length. All windows but that of a short recording have `window_length` on their last axis."""
+    """Takes audio of any length. The last axis of an input has `window_length`, unless the recording is shorter."""
 
     window_length: int
 
@@ -256,7 +256,7 @@ WINDOW_BUILDERS: dict[str, Callable[[dict[str, Any], AudioTail], AudioWindow]] =
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
-    """Return what `HfAudio` needs from the configs, including those of these sizes that the architecture has:
+    """Return what `HfAudio` needs from the configs, including the following sizes where they apply:
 
     width     of an embedding
     hop       samples between two frames of the input

@@ -71,7 +71,7 @@ CHECKPOINTS = {
 }
 # {model type: what to use instead}. These mask random patches, or take patches instead of images.
 UNSUPPORTED_TYPES = {"vit_mae": "timm, as vit_base_patch16_224.mae", "siglip2": "clip, as ViT-B-16-SigLIP2/webli"}
-# The model types whose default output is compared with that of transformers.
+# The model types whose default output the tests compare with transformers' own output.
 TESTED_TYPES = (
     "beit",
     "clip",
@@ -137,8 +137,9 @@ class HfImage(TransformersModel, FrameModel):
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
         layouts = [output.layout for output in self._outputs]
-        # Without a declared patch size, the default has always been the mean, and saved outputs do not record it.
-        self.pool = selection.pool or ("cls" if layouts[0].class_indices and info["has_patch_size"] else "mean")
+        # Without a declared patch size, the default must stay the mean: saved outputs do not record the default pool.
+        default_pool = "cls" if layouts[0].class_indices and info["has_patch_size"] else "mean"
+        self.pool = selection.pool or default_pool
         self._selection = replace(selection, pool=self.pool)
         self.dimension = check_pooled_shape(layouts, self._selection, name)
         self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default

@@ -107,7 +107,7 @@ class EncoderTraits:
     """Properties of an architecture that its config does not declare."""
 
     fps: Callable[[int], float] | None = None  # clip length → the authors' sampling rate, usually for Kinetics-400
-    has_class_token: bool = False  # spares the default output a trace of the tokens
+    has_class_token: bool = False  # declared, so that the default output needs no tracing of token positions
     has_text_encoder: bool = False
 
     @property
@@ -139,8 +139,8 @@ CHECKPOINTS = {
     "MCG-NJU/videomae-base": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
     "MCG-NJU/videomae-large": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
     "MCG-NJU/videomae-base-finetuned-kinetics": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
-    # `main` has only Flax weights. Those for transformers are in pull requests, at the commits that mteb evaluates
-    # (mteb/models/model_implementations/videoprism_models.py).
+    # `main` has only Flax weights. The weights for transformers are in pull requests, at the commits that mteb
+    # evaluates (mteb/models/model_implementations/videoprism_models.py).
     "google/videoprism-base-f16r288": Weights(
         revision="2be2ef51d0d611d0fadf21a6d1470a4ad4af9249", license="apache-2.0", paper=VIDEO_PRISM.url
     ),
@@ -204,7 +204,7 @@ class HfVideo(TransformersModel, ClipModel):
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
         selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
-        if selection.modules:  # they are read from the default model
+        if selection.modules:  # hooks read the submodules later, so build the model with its default output
             selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)
         pool, frames = selection.pool, settings.stack_size
         tubelet = info["frames_per_step"]
@@ -212,13 +212,8 @@ class HfVideo(TransformersModel, ClipModel):
         load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
         size = get_input_size(self.transform, info["size"])
-        explain = partial(_explain_unsupported, frames, info["frames"])
         self._selection = selection
-        is_declared = info["type"] in ENCODER_TRAITS and selection == OutputSelection(pool="mean")
-        self._outputs = checkpoint.select_outputs([3, frames, *size], selection, explain, traces=not is_declared)
-        if is_declared and self.traits.has_class_token:
-            self._outputs = [EncoderOutput(replace(self._outputs[0].layout, start=1))]
-        self._outputs = [_with_time_axis(output) for output in self._outputs]
+        self._outputs = _describe_outputs(self, selection, frames, size)
         self.dimension = check_pooled_shape([output.layout for output in self._outputs], selection, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
@@ -245,6 +240,19 @@ class HfVideo(TransformersModel, ClipModel):
         return self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
 
 
+def _describe_outputs(
+    family: HfVideo, selection: OutputSelection, frames: int, size: tuple[int, int]
+) -> list[EncoderOutput]:
+    """Return the layout of each selected output, for clips of `frames` frames of this (height, width)."""
+    explain = partial(_explain_unsupported, frames, family.info["frames"])
+    # The mean of a known encoder's tokens needs no tracing, because its traits declare whether it has a class token.
+    is_declared = family.info["type"] in ENCODER_TRAITS and selection == OutputSelection(pool="mean")
+    outputs = family.checkpoint.select_outputs([3, frames, *size], selection, explain, traces=not is_declared)
+    if is_declared and family.traits.has_class_token:
+        outputs = [EncoderOutput(replace(outputs[0].layout, start=1))]
+    return [_with_time_axis(output) for output in outputs]
+
+
 def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
     """The tokens of a single frame have the grid (1, h, w)."""
     layout = output.layout
@@ -264,14 +272,16 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
         if traits.fps is None:
             raise SettingsError(f"the frame rate for {name} is not known", hints=[Hint("give {extraction_fps}")])
         fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
-    pool = settings.pool or ("mean" if OutputSelection.from_settings(settings).modules else traits.default_pool)
+    pool = settings.pool
+    if not pool:
+        pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
     return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
 
 
 def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, window: Window, tubelet: int) -> None:
     """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
     pool = selection.pool
-    if (pool == "embedding") != traits.has_text_encoder:
+    if (pool == "embedding") != traits.has_text_encoder:  # a video-text model has only this output; others lack it
         others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
         raise SettingsError(
             Message("{pool}: {} has no such output", name, pool=pool),
@@ -281,7 +291,8 @@ def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, wi
         cause = Message("{}: {} only outputs its final embedding", selection.setting, name)
         raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
     clips_overlap = window.step < window.size
-    if pool == "step" and (window.size % tubelet or (clips_overlap and window.step % tubelet)):
+    splits_time_steps = window.size % tubelet != 0 or (clips_overlap and window.step % tubelet != 0)
+    if pool == "step" and splits_time_steps:
         raise SettingsError(
             Message("{pool}: {} has steps of {} frames", name, tubelet, pool="step"),
             hints=[Hint("{stack_size} and {step_size} must be multiples of {}", tubelet)],

@@ -50,7 +50,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
 
     @property
     def reads_patches(self) -> bool:
-        """Whether the library's own method supplies the tokens. Those of `modules` come from the default model."""
+        """Whether the library's own method supplies the tokens. With `modules`, hooks on the model supply them."""
         return self.pool is not None and not self.selection.modules
 
 

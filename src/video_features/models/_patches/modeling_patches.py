@@ -53,7 +53,10 @@ class PatchEncoder(nn.Module):
 
 
 def _get_forward_features(model: Any) -> Any:
-    """Return the method of timm, whose models open_clip holds as `trunk`. Their last stage may be an earlier map."""
+    """Return timm's `forward_features`, or None for other models. open_clip holds a timm model as `trunk`.
+
+    This method is preferred, because the last stage of `forward_intermediates` may precede the final feature map.
+    """
     return getattr(getattr(model, "trunk", model), "forward_features", None)
 
 

@@ -69,7 +69,7 @@ def load_resnet3d_checkpoint(
 ) -> None:
     """Load a PyTorch or Caffe2 checkpoint with `load_state_dict_strict`.
 
-    `published_name` maps the model's keys to those of a PyTorch checkpoint, and `from_blob_name` maps Caffe2 blob
+    `published_name` maps the model's keys to a PyTorch checkpoint's keys, and `from_blob_name` maps Caffe2 blob
     names to the model's keys.
     """
     state = read_checkpoint(path)

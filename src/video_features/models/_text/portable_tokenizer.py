@@ -15,7 +15,7 @@ from ...runtimes.fallbacks import ConversionError, cacheable_conversion
 
 Tokens = list[list[int]]  # the token IDs of one text, followed by their attention mask if the model takes one
 
-# A converted tokenizer must match the original on these.
+# A converted tokenizer must match the original on these texts.
 PROBE_TEXTS = (
     "A dog jumps over a fence.",
     "  it's 12:30,\tand/or <b>snake_case</b> &amp; MORE?!\n",
@@ -77,7 +77,10 @@ class PortableTokenizer:
 
     @cached_property
     def _unlimited_backend(self) -> Any:
-        """A second copy, since another thread may be using the first. Large vocabularies take a second to load."""
+        """A tokenizer without truncation, loaded on demand because large vocabularies take a second to load.
+
+        It is a separate copy, because another thread may be using `_backend`.
+        """
         from tokenizers import Tokenizer
 
         backend = Tokenizer.from_str(self.model)

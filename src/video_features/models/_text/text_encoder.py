@@ -38,7 +38,7 @@ TORCH_BATCH_SIZE = 64
 
 
 class TextEncoder:
-    """Maps texts to float32 (texts, D), and warns about those that are too long.
+    """Maps texts to float32 (texts, D), and warns about texts that are too long.
 
     Args:
         name: The model name, for messages.
@@ -81,7 +81,7 @@ class TextEncoder:
         return self.embed(texts)
 
     def embed(self, texts: Sequence[str]) -> Array:
-        """Like a call, but leave it to the caller to report `describe_truncation`."""
+        """Embed texts without warning about truncation. The caller should report `describe_truncation`."""
         return np.concatenate([embeddings for _, embeddings, _ in self.run_batches(texts)])
 
     def tokens(self, texts: Sequence[str]) -> list[Array]:
@@ -98,12 +98,13 @@ class TextEncoder:
         ids, *masks = self._tokenizer.tokenize(text)
         if masks:
             return np.flatnonzero(masks[0])
+        # Without a mask, find the padding token at the end of an empty text, and strip it from the end of this text.
         (empty,) = self._tokenizer.tokenize("")
         pad_id = empty[-1]
         length = len(ids)
         while length > 0 and ids[length - 1] == pad_id:
             length -= 1
-        if set(empty) == {pad_id}:  # SigLIP pads with its end-of-text token, so the first one belongs to the text
+        if set(empty) == {pad_id}:  # SigLIP pads with its end-of-text token, whose first copy belongs to the text
             length += 1
         return np.arange(min(length, len(ids)))
 

@@ -31,13 +31,14 @@ def load(
     Args:
         architecture: A torchvision model name, or a function that builds the model.
         path: The checkpoint.
-        published_name: Maps torchvision's keys to those of the checkpoint.
-        others: The family's architectures by model name, so that an error can name the one that the checkpoint fits.
+        published_name: Maps torchvision's keys to the checkpoint's keys.
+        others: The family's architectures by model name, so that an error can name the model that fits.
     """
     model = build_without_init(_to_factory(architecture))
     variants = ModelVariants("model_name", {name: _to_factory(other) for name, other in (others or {}).items()})
-    name, _ = list(model.named_children())[-1]
-    saved_names = {published_name(key).partition(".")[0] for key in model.state_dict() if is_within(key, [name])}
+    head_name, _ = list(model.named_children())[-1]
+    head_keys = [key for key in model.state_dict() if is_within(key, [head_name])]
+    saved_names = {published_name(key).partition(".")[0] for key in head_keys}  # the classifier, in the checkpoint
     load_state_dict_strict(
         model, read_checkpoint(path), path, published_name=published_name, others=variants, classifier=saved_names
     )

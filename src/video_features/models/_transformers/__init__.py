@@ -12,7 +12,7 @@ OWN_MODEL_HINT = (
 
 
 class UnsupportedArchitectureError(SettingsError):
-    """No feature can run a checkpoint, so none should be suggested instead."""
+    """No feature can run a checkpoint, so the error must not suggest another feature."""
 
 
 class EncoderOutput(NamedTuple):

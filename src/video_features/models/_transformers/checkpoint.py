@@ -123,7 +123,7 @@ class TransformersModel(ModelFamily):
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
     def warn_untested(self, architecture: str, output: str) -> None:
-        """Report which output is saved, because it may not be the one that the model's authors use."""
+        """Report which output is saved, because the model's authors may use a different output."""
         cause = f"{self.name} has not been tested with the architecture {architecture}, and returns {output}"
         log_once(Message("{}: {}", self.checkpoint.name, cause, hints=[OWN_MODEL_HINT]))
 
@@ -201,7 +201,7 @@ def get_class_labels(config: Any, head: str) -> list[str] | None:
 
 @dataclass(frozen=True)
 class TransformersCheckpoint:
-    """A checkpoint whose model and processor configs are on local disk. Its weights may not be yet."""
+    """A checkpoint whose model and processor configs are on local disk. Its weights may not be downloaded yet."""
 
     name: str  # OWNER/NAME[@REVISION] on the Hub, or a folder
     weights: Weights
@@ -255,14 +255,17 @@ class TransformersCheckpoint:
     ) -> list[EncoderOutput]:
         """Describe the selected layers, or else the final output, for an image (3, h, w) or a clip (3, T, h, w).
 
-        If the model rejects the input, `explain` turns the library's message into that of the SettingsError.
+        If the model rejects the input, `explain` turns the library's message into the SettingsError's message.
         Without `traces`, the final tokens are described as a plain sequence, which saves seconds for a long clip.
         """
-        kind = "tokens" if traces else "sequence"
-        if selection.pool == "embedding":
+        if selection.has_layers:
+            kind = "layers"
+        elif selection.pool == "embedding":
             kind = "embedding"
+        else:
+            kind = "tokens" if traces else "sequence"
         try:
-            found = self.inspect(_inspect_encoder, list(input_shape), "layers" if selection.has_layers else kind)
+            found = self.inspect(_inspect_encoder, list(input_shape), kind)
         except SettingsError:  # a ValueError that needs no explanation
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:

@@ -138,7 +138,10 @@ def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[st
 
 
 def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict:
-    """Remove the prefix that training added. The library's own, such as `vit.`, stays: the task head is beside it."""
+    """Remove the prefix that training added.
+
+    The library's own prefix, such as `vit.`, stays, because it separates the encoder's keys from the task head's keys.
+    """
     prefix, selected = select_backbone(state, get_backbone_shapes(_get_encoder(model).state_dict()), path)
     own_prefix = f"{model.base_model_prefix}."
     if f".{prefix}".endswith(f".{own_prefix}") and _get_encoder(model) is not model:
@@ -188,24 +191,31 @@ def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> li
 
 
 def _inspect_layers(model: Any, pixels: Tensor) -> list[EncoderOutput]:
-    """Describe the hidden states, and find the submodule that returns each one."""
+    """Describe the hidden states, and find the submodule that returns each state."""
     returned: dict[nn.Module, list[weakref.ref[Tensor]]] = defaultdict(list)
     names = {module: name for name, module in model.named_modules()}
 
     def record(module: nn.Module, inputs: Any, output: Any) -> None:
         tensor = get_first_tensor(output)
         if tensor is not None:
-            returned[module].append(weakref.ref(tensor))  # or its labels would stay in memory
+            returned[module].append(weakref.ref(tensor))  # a strong reference would keep its position labels alive
 
     for module in names:
         module.register_forward_hook(record)
     tracker = PositionTracker(model, pixels)
     with tracker.tracking():
         states = _run_encoder(model, pixels, output_hidden_states=True).hidden_states or ()
+
+    def find_source(state: Tensor) -> str | None:
+        for module, outputs in returned.items():
+            has_run_once = len(outputs) == 1
+            if has_run_once and outputs[0]() is state:
+                return names[module]
+        return None
+
     layers = []
     for layer, state in enumerate(states[1:], start=1):  # the first state is the input of the first layer
-        sources = (names[module] for module, outputs in returned.items() if len(outputs) == 1 and outputs[0]() is state)
-        layers.append(EncoderOutput(tracker.find_layout(state), layer, next(sources, None)))
+        layers.append(EncoderOutput(tracker.find_layout(state), layer, find_source(state)))
     return layers
 
 
@@ -430,12 +440,14 @@ def _compute_embeddings(model: Any, pixels: Tensor) -> Tensor:
     if pixels.dim() == 4:
         return model.get_image_features(pixels).pooler_output
     clips: Tensor = model.get_video_features(pixels.transpose(1, 2)).pooler_output
-    return clips.flatten(1)  # VideoPrism's have an extra axis
+    return clips.flatten(1)  # VideoPrism's embeddings have an extra axis
 
 
 def _get_visual_encoder(model: Any, pixels: Tensor) -> Any:
     encoder = _get_encoder(model)
-    return getattr(encoder, "vision_model", encoder) if pixels.dim() == 4 else encoder  # without an image model's text
+    if pixels.dim() == 4:  # an image model may also have a text tower
+        return getattr(encoder, "vision_model", encoder)
+    return encoder
 
 
 def _run_encoder(model: Any, pixels: Tensor, *, output_hidden_states: bool = False) -> Any:

@@ -153,7 +153,7 @@ def _parse_processor(processor: Any) -> ImageTransform:
 
 
 def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTransform:
-    """Add what the processors of some architectures do differently. ConvNeXt's also serves ResNet, RegNet and CvT."""
+    """Apply the options that are specific to an architecture. ResNet, RegNet and CvT use ConvNeXt's processor."""
     transform = replace(transform, is_bgr=bool(getattr(processor, "do_flip_channel_order", False)))
     if not transform.resize:
         return transform

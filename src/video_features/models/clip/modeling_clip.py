@@ -136,7 +136,7 @@ class ClipTextTower(TextTower):
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         text_model = getattr(self.clip, "text", self.clip)
-        # Its output is the token features. A model of transformers includes its final normalization.
+        # The last layer's output is the token features. A transformers model includes its final normalization.
         last_layer = getattr(text_model, "ln_final", None) or getattr(text_model, "transformer", None)
         if last_layer is None:
             return self.clip.encode_text(tokens[0], normalize=False), None
@@ -151,7 +151,7 @@ class ClipTextTower(TextTower):
         return self._tokenizer([text]).tolist()
 
     def is_truncated(self, text: str) -> bool:
-        """With room for one more token, a text that fits gains only padding, as the empty text does."""
+        """Tokenize with room for one more token. A text that already fits gains only padding, like the empty text."""
         return self._find_extra_token(text) != self._find_extra_token("")
 
     def _find_extra_token(self, text: str) -> Counter[int]:

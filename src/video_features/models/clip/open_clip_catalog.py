@@ -57,7 +57,7 @@ class ClipInfo(TypedDict):
     preprocessing: dict[str, Any]  # the fields of open_clip's `PreprocessCfg`
     transform: Conversion  # the equivalent `ImageTransform`, if there is one
     text_model: bool  # whether the text encoder comes from transformers
-    text_tokenizer: bool  # whether the tokenizer does
+    text_tokenizer: bool  # whether the tokenizer comes from transformers
 
 
 @cache
@@ -85,8 +85,9 @@ def split_model_name(name: str) -> tuple[str, str]:
 def list_alternative_models(name: str) -> dict[str, str]:
     """Return {model name: architecture} of the models that a mismatched checkpoint may belong to.
 
-    For an OpenAI model these are OpenAI's; otherwise one model per architecture, preferably with the same tag.
-    Tensor shapes do not reveal whether a checkpoint uses QuickGELU, so those architectures come last.
+    For an OpenAI model, the candidates are OpenAI's models. Otherwise they are one model per architecture, preferably
+    with the same tag.
+    Tensor shapes do not reveal whether a checkpoint uses QuickGELU, so QuickGELU architectures come last.
     """
     if name in OPENAI_ARCHITECTURES:
         return OPENAI_ARCHITECTURES

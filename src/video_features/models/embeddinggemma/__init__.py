@@ -51,7 +51,7 @@ CARD = ModelCard(
     colours={"tagged": "transformers reads videos with torchcodec"},
 )
 CHECKPOINTS = {"google/embeddinggemma-2": Weights(license="apache-2.0", paper=PAPER.url)}
-FPS = 1.0  # the model card's
+FPS = 1.0  # as in the model card
 CLIP_FRAMES = 10
 CONTEXT_TOKENS = 8192
 MAX_AUDIO_SECONDS = 30  # the library's feature extractor truncates longer audio

@@ -1,7 +1,7 @@
 """EmbeddingGemma's image and audio preprocessing in NumPy.
 
-Frames keep their aspect ratio, so their number of patches varies. Each is padded to the token budget, as is audio to
-the window, so that one converted model serves all videos.
+Frames keep their aspect ratio, so their number of patches varies. Each frame is padded to the token budget, and audio
+is padded to the window, so that one converted model serves all videos.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .._library_transforms import PROBE_SIZES
 
 Floats = npt.NDArray[np.float32]
 
-PADDING = -1  # the position of a patch that only fills up
+PADDING = -1  # the position of a padding patch
 
 
 @dataclass(frozen=True)
@@ -123,7 +123,7 @@ def pack_frame_and_audio(patchify: Patchifier, frame: tuple[RGB, Floats]) -> Flo
 def collate_frames_and_audio(
     patchify: Patchifier, spectrogram: LogMelSpectrogram, frames: Sequence[Floats]
 ) -> list[npt.NDArray[Any]]:
-    """Results of `pack_frame_and_audio` → those of `collate_frames`, and the spectrogram of the whole clip."""
+    """Unpack the results of `pack_frame_and_audio` into the clip's pixels, patch positions and spectrogram."""
     size = math.prod(patchify.shape)
     samples = np.concatenate([frame[size:] for frame in frames])
     patches = [frame[:size].reshape(patchify.shape) for frame in frames]

@@ -21,7 +21,7 @@ from ...weights import StateDict, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import has_component
 
-# Substrings of our keys → those of VideoGPT's checkpoint, replaced in this order
+# Substrings of our keys → their counterparts in VideoGPT's checkpoint, replaced in this order
 VIDEOGPT_NAMES = {
     "conv3d_0c_1x1": "logits",
     "conv3d_": "Conv3d_",
@@ -152,7 +152,7 @@ def max_pool(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool = False)
 
 
 def pad_same(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool) -> Tensor:
-    """Pad each axis of (B, C, T, H, W) with kernel − stride zeros in total; an odd one goes after.
+    """Pad each axis of (B, C, T, H, W) with kernel − stride zeros in total; an odd zero goes at the end.
 
     TensorFlow's `SAME` (`tf_padding`) adds the zeros that round the size up to a multiple of the stride:
 

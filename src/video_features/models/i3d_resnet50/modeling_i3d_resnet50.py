@@ -1,6 +1,6 @@
 """ResNet-50 inflated to I3D, with optional non-local blocks, using the parameter names of Tushar-N's conversion.
 
-Wang et al.: Non-local Neural Networks, 2017, https://arxiv.org/abs/1711.07971. The weights are those of
+Wang et al.: Non-local Neural Networks, 2017, https://arxiv.org/abs/1711.07971. The weights come from
 https://github.com/facebookresearch/video-nonlocal-net at 4b5d2dd105aa. https://github.com/Tushar-N/pytorch-resnet3d at
 8d3e1da2c2bb converts them to PyTorch.
 """

@@ -42,7 +42,7 @@ class PeAv(nn.Module):
 
 
 def _align_video_to_audio(video_hidden_state: Tensor, audio_hidden_state: Tensor, **masks: Any) -> Tensor:
-    """Upsample the video's time steps (B, T, D) to those of the audio (B, T', D') → (B, T', D).
+    """Upsample the video's time steps (B, T, D) to the audio's time steps (B, T', D') → (B, T', D).
 
     For unpadded input this equals the library's function, which synchronizes with the GPU for every batch item.
     """

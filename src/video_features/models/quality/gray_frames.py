@@ -123,14 +123,18 @@ def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
     """Return the number of lines in the bars at both ends, given the share of each line that is not black."""
     first, is_first_bar = _measure_dark_end(lit_shares)
     last, is_last_bar = _measure_dark_end(lit_shares[::-1])
-    if is_first_bar == is_last_bar:
-        return (first, last) if is_first_bar else (0, 0)
-    # Dark content hides the edge of one bar. Bars are usually symmetric.
-    return (first, min(first, last)) if is_first_bar else (min(first, last), last)
+    if is_first_bar and is_last_bar:
+        return first, last
+    # If only one end looks like a bar, dark content may hide the edge of the other bar. Bars are usually symmetric.
+    if is_first_bar:
+        return first, min(first, last)
+    if is_last_bar:
+        return min(first, last), last
+    return 0, 0
 
 
 def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
-    """Return the number of leading dark lines, and whether they are a bar: unlike dark content, it ends abruptly."""
+    """Return the number of leading dark lines, and whether they are a bar. Only a bar ends abruptly."""
     count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
     inner = lit_shares[: max(1, count - EDGE_LINES)]
     return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE

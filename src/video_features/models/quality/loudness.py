@@ -38,7 +38,7 @@ class LoudnessMeter:
         self._pending_key = (0, 0, 0, "")  # their step, rate, channels and layout
 
     def add(self, chunk: AudioChunk) -> None:
-        """Divide a chunk among the steps that it spans. A step is measured when the next one begins."""
+        """Divide a chunk among the steps that it spans. A step is measured when the next step begins."""
         waveform = chunk.waveform
         first = 0
         step = self._find_step(chunk.seconds)

@@ -47,6 +47,7 @@ class Change(NamedTuple):
 
 
 def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
+    """Compare the area that is within the black bars of both frames, in the four steps of this module's docstring."""
     shared = before.area.intersect(after.area)
     crops = [shared.relative_to(frame.area).crop(frame.pixels) for frame in (before, after)]
     size = get_scaled_size(crops[0], SHORTER_SIDE)
@@ -56,6 +57,7 @@ def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
 
     pixels = np.dstack(np.meshgrid(*(np.arange(side, dtype=np.float32) for side in size)))  # (h, w, 2): x, y
     camera = _estimate_camera(first, _match_exposure(second, aligned=second, reference=first))
+    # Undo the camera's motion. The first warp only serves to estimate the change of exposure more accurately.
     moved = cv2.perspectiveTransform(pixels, camera)
     aligned = _warp(second, moved, fill=first)
     aligned = _warp(_match_exposure(second, aligned, first), moved, fill=first)
@@ -108,7 +110,7 @@ def _track_corners(first: Gray, second: Gray) -> tuple[Floats, Floats]:
 
 
 def _warp(image: Gray, positions: Floats, fill: Gray) -> Gray:
-    """Sample an image at (h, w, 2) positions. Those outside it keep the value of `fill`."""
+    """Sample an image at (h, w, 2) positions. Positions outside the image get the value of `fill`."""
     return cv2.remap(image, positions, None, cv2.INTER_LINEAR, dst=fill.copy(), borderMode=cv2.BORDER_TRANSPARENT)
 
 

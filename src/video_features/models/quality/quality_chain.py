@@ -101,7 +101,8 @@ class QualitySampler(FrameSampler):
             self.finished_tracks.add(self._audio)
 
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
-        end = end if self._latest is None else self._latest.end_seconds  # the given one may be that of the audio
+        if self._latest is not None:  # the given `end` may be where the audio ends
+            end = self._latest.end_seconds
         super().check_start(end, tolerance_seconds=tolerance_seconds)
 
 
@@ -136,7 +137,7 @@ class QualityChain:
     end = push
 
     def _submit(self, item: Frame, frame: _MeasuredFrame) -> None:
-        """Measure `item` in the background, and compare it with the previous one. The results go into `frame`."""
+        """Measure `item` in the background, and compare it with the previous frame. The results go into `frame`."""
         pools = get_thread_pools()
         self._wait(max_running=2 * pools.num_preprocessing_threads)
         chunk = PreprocessingChunk(self._stream, [item])
@@ -159,9 +160,14 @@ class QualityChain:
         pairs = [None, *_iter_motion_rates(self._frames), None]
         for frame, neighbors in zip(self._frames, pairwise(pairs), strict=False):  # there may be no frames
             assert frame.appearance is not None
-            rates = [pair for pair in neighbors if pair is not None] or [(0.0, 0.0, 0.0)]
+            rates = [pair for pair in neighbors if pair is not None]
             is_still = len(frame.steps) > MAX_PAIR_SECONDS * STEPS_PER_SECOND
-            camera, objects, frozen = (0.0, 0.0, 1.0) if is_still else np.mean(rates, axis=0)
+            if is_still:
+                camera, objects, frozen = 0.0, 0.0, 1.0
+            elif rates:
+                camera, objects, frozen = np.mean(rates, axis=0)
+            else:  # no neighboring frame is comparable, as between two cuts
+                camera, objects, frozen = 0.0, 0.0, 0.0
             measures = {"camera_motion": camera, "object_motion": objects, "frozen": frozen}
             measures |= frame.appearance._asdict()
             for step in frame.steps:

@@ -1,7 +1,7 @@
 """torchvision's RAFT, split into a per-frame encoder and the flow estimation between two encodings.
 
 Teed, Deng: RAFT: Recurrent All-Pairs Field Transforms for Optical Flow, 2020, https://arxiv.org/abs/2003.12039. A
-checkpoint has torchvision's tensor names or those of the authors (https://github.com/princeton-vl/RAFT), which begin
+checkpoint has either torchvision's tensor names or the authors' (https://github.com/princeton-vl/RAFT), which begin
 with `module.`.
 """
 
@@ -140,10 +140,11 @@ class CorrelationPyramid:
         _, channels, height, width = first.shape
         first = first / math.sqrt(channels)  # dividing the product would copy it: 4 GB at 1080p
         maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel
+        # The offsets of the points that `look_up` samples around a target
         steps = torch.arange(-radius, radius + 1, device=first.device)
         window = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
         self._num_points = len(steps) ** 2
-        self._levels: list[tuple[Tensor, Tensor, Tensor]] = []
+        self._levels: list[tuple[Tensor, Tensor, Tensor]] = []  # (maps, scale, shift): see `look_up`
         for level in range(num_levels):
             if level > 0:
                 maps = avg_pool2d(maps, 2)
@@ -201,7 +202,7 @@ def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]
 
 
 def to_princeton_name(name: str) -> str:
-    """Map a torchvision key to that of the authors' checkpoints."""
+    """Map a torchvision key to the matching key in the authors' checkpoints."""
     for pattern, replacement in PRINCETON_NAMES.items():
         name = re.sub(pattern, replacement, name)
     return name

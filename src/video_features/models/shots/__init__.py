@@ -103,7 +103,7 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
     shrink_yuv: bool = processing_setting(
         False, "Shrink frames before converting them to RGB, not after: faster, and pixels differ by a few levels."
     )
-    # Not settings of this feature: in a run with several features, they only apply to the others.
+    # Not settings of this feature: in a run with several features, they apply only to the other features.
     extraction_fps: ClassVar[None] = None  # type: ignore[misc]
     segments: ClassVar[None] = None  # type: ignore[misc]
     per: ClassVar[None] = None  # type: ignore[misc]

@@ -79,7 +79,7 @@ class DilatedDcnn(nn.Module):
         self.bn = nn.BatchNorm3d(channels, eps=1e-3)
 
     def forward(self, x: Tensor) -> Tensor:
-        if x.device.type == "cpu":  # or each convolution would reorder it
+        if x.device.type == "cpu":  # reorder once, because otherwise each of the four convolutions would
             x = x.contiguous(memory_format=torch.channels_last_3d)
         return self.bn(torch.cat([self.get_submodule(f"Conv3D_{d}.layers")(x) for d in DILATIONS], dim=1))
 

@@ -1,9 +1,9 @@
 """SlowFast: Kinetics-400 video models, one embedding per clip.
 
-The models are those of pytorchvideo (https://github.com/facebookresearch/pytorchvideo at f3142bb05cdb), whose
-`website/docs/tutorial_torchhub_inference.md` specifies frame rate, sampling and preprocessing, and the Caffe2 models of
-PySlowFast (https://github.com/facebookresearch/SlowFast). HERO_Video_Feature_Extractor (see `_hero.py`) uses the latter
-for the QVHighlights, Charades-STA and TVSum features that Moment-DETR and its successors train on.
+The models come from pytorchvideo (https://github.com/facebookresearch/pytorchvideo at f3142bb05cdb), whose
+`website/docs/tutorial_torchhub_inference.md` specifies frame rate, sampling and preprocessing. The Caffe2 models come
+from PySlowFast (https://github.com/facebookresearch/SlowFast). HERO_Video_Feature_Extractor (see `_hero.py`) uses a
+Caffe2 model for the QVHighlights, Charades-STA and TVSum features that Moment-DETR and its successors train on.
 
     slowfast   float32 (N, 2304): the last feature maps of the slow pathway (2048) and of the fast pathway (256),
                averaged over time and space. `slow_r50` has only the slow pathway: (N, 2048)

@@ -1,7 +1,7 @@
 """SlowFast: a slow pathway on a few frames, and a fast pathway on all of them, with an eighth of the channels.
 
 Feichtenhofer et al.: SlowFast Networks for Video Recognition, 2018, https://arxiv.org/abs/1812.03982. The names of the
-published tensors are those of https://github.com/facebookresearch/pytorchvideo at f3142bb05cdb, and of the Caffe2
+published tensors follow https://github.com/facebookresearch/pytorchvideo at f3142bb05cdb, and the Caffe2
 checkpoints of https://github.com/facebookresearch/SlowFast.
 """
 
@@ -151,7 +151,7 @@ def _get_temporal_kernels(stage_kernels: tuple[int, ...], layers: int, temporal_
 def _pool(x: Tensor) -> Tensor:
     """(B, C, T, H, W) → (B, C): the mean over time and over all 7 × 7 windows, as in the classifier head.
 
-    At 224 pixels there is one window. At 256 pixels there are four overlapping ones, so the center weighs more.
+    At 224 pixels there is one window. At 256 pixels there are four overlapping windows, so the center weighs more.
     """
     return avg_pool2d(x.mean(2), POOLED_SIDE, stride=1).mean((2, 3))
 

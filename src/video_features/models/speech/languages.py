@@ -23,9 +23,9 @@ from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats
 from .windows import MARGIN, SpeechWindow, find_quietest
 
-# A window has its own language, rather than that of its recording, if it is this clear from this many samples.
+# A window keeps its own language, instead of the recording's, if it reaches this probability with this much speech.
 CLEAR_WINDOW_PROBABILITY, CLEAR_WINDOW_SPEECH = 0.9, 3 * SAMPLE_RATE
-# Samples of speech. The language of a shorter utterance is a guess, and a longer one may have two speakers.
+# Samples of speech. The language of a shorter utterance is a guess, and a longer utterance may have two speakers.
 MIN_UTTERANCE, MAX_UTTERANCE = 3 * SAMPLE_RATE // 2, 5 * SAMPLE_RATE
 SUSPECT_PROBABILITY = 0.25  # of the window's language in screening; less needs a confirmation
 CLEAR_PROBABILITY = 0.8  # of another language in the confirmation
@@ -38,7 +38,7 @@ class WindowLanguages:
 
     Attributes:
         parts: Consecutive parts with their language tokens. With one language, that is the window itself.
-        doubtful: Parts that are not in the language that they were given, nor clearly in another, and those
+        doubtful: Parts that are not in the language that they were given, nor clearly in another. Also parts
             around a change without a pause, whose exact time is unknown.
     """
 
@@ -66,7 +66,7 @@ class LanguageDetector:
         return [self._divide(*arguments) for arguments in zip(windows, languages, utterances, screened, strict=True)]
 
     def _choose_window_languages(self, windows: Sequence[SpeechWindow], probabilities: Floats) -> list[int]:
-        """Give each window its own language if that is clear, and otherwise that of its recording."""
+        """Give each window its own language if that is clear, and otherwise the recording's language."""
         for window, row in zip(windows, probabilities, strict=True):
             # One window is the sample that determines the language of the recording.
             if window.language is not None and window.language.samples is window.samples:
@@ -86,7 +86,7 @@ class LanguageDetector:
     def _divide(
         self, window: SpeechWindow, language: int, utterances: Sequence[range], screened: Floats
     ) -> WindowLanguages:
-        """Divide a window in `language` wherever another one is confirmed.
+        """Divide a window in `language` wherever another language is confirmed.
 
         `screened` has the probabilities (utterances, languages) that select the utterances to classify on their own.
         """
@@ -111,7 +111,7 @@ class LanguageDetector:
         return WindowLanguages(parts, doubtful)
 
     def _classify_alone(self, samples: Floats) -> tuple[Floats, float]:
-        """Encode the samples on their own, and return the probabilities of the languages and that of no speech."""
+        """Encode the samples on their own, and return the probabilities of the languages and of no speech."""
         decoder = BatchDecoder(self._session, self._vocabulary, [self._compute_spectrogram(samples)], self._size)
         languages, no_speech = decoder.classify()
         return languages[0], float(no_speech[0])

@@ -75,7 +75,7 @@ class Whisper(nn.Module):
     def _attend_to_text(
         self, attention: Any, hidden: Tensor, cache: Sequence[Tensor], is_unused: Tensor
     ) -> tuple[Tensor, Tensor, Tensor]:
-        """Return the output, and this token's key and value. Appending those to the cache here would copy it."""
+        """Return the output, and this token's key and value. Appending them here would copy the whole cache."""
         keys, values = cache
         query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
         key, value = self._split_heads(attention.k_proj(hidden)), self._split_heads(attention.v_proj(hidden))

@@ -31,7 +31,7 @@ class Vocabulary:
     Attributes:
         pieces: The bytes of each text token, decoded as Latin-1. The special tokens follow them, `end` first.
         languages: The token of each language, by code. Empty for an English-only model.
-        suppressed: Text tokens that are never generated, such as those of annotations like "[music]".
+        suppressed: Text tokens that are never generated, such as the brackets of annotations like "[music]".
         max_tokens: The length of the decoder's context.
     """
 
@@ -76,7 +76,7 @@ class TaskDefaults:
         language: A code or an English name.
         task: "transcribe" or "translate".
         forced_tokens: The tokens of `forced_decoder_ids`, the older way to declare both.
-        forced_by: The file that has them.
+        forced_by: The config file that declares `forced_decoder_ids`.
         is_distilled: Whether the decoder was reduced to two layers, as by Distil-Whisper.
     """
 
@@ -110,8 +110,13 @@ def choose_task(
     if language or translate or defaults.language or defaults.task:
         code = language or _resolve_declared_language(vocabulary, defaults, model)
         return vocabulary.languages.get(code or ""), translate or defaults.task == "translate"
+    return _read_forced_task(vocabulary, defaults, model)
+
+
+def _read_forced_task(vocabulary: Vocabulary, defaults: TaskDefaults, model: str) -> tuple[int | None, bool]:
+    """Return the language token in `forced_decoder_ids`, if there is any, and whether these IDs select translation."""
     token = next((token for token in defaults.forced_tokens if token in vocabulary.languages.values()), None)
-    if token is not None and defaults.forced_by == CONFIG_FILE:  # often a leftover of OpenAI's, which has English
+    if token is not None and defaults.forced_by == CONFIG_FILE:  # often inherited from OpenAI, who set English
         cause = f"{model}: forced_decoder_ids in {CONFIG_FILE} sets the language to {vocabulary.get_language(token)}"
         log.warning(to_message(cause, hints=[Hint("for another one, pass {language}")]))
     return token, vocabulary.translate in defaults.forced_tokens

@@ -157,6 +157,7 @@ class SpeechSplitter:
         # The window ends with the region before the first long pause.
         last = next((this for this, after in pairwise(regions) if after.start - this.stop > MAX_PAUSE), regions[-1])
         window = buffered.crop(regions[0].start - MARGIN, last.stop + MARGIN)
+        # Once enough audio follows a full window, further audio cannot change where that window is cut.
         is_settled = is_last or buffered.stop > window.start + WINDOW + LOOKAHEAD
         has_long_pause = last is not regions[-1] or len(buffered.samples) - last.stop > MAX_PAUSE + LOOKAHEAD
         if len(window.samples) > WINDOW and is_settled:

@@ -15,7 +15,7 @@ from ...weights.meta_init import build_without_init
 
 
 def load(path: Path, width: int) -> nn.Module:
-    """Load a `.torchvision.pt` checkpoint. Those with a Classy Vision backbone raise WeightsError."""
+    """Load a `.torchvision.pt` checkpoint. Checkpoints with a Classy Vision backbone raise WeightsError."""
     model = build_without_init(partial(Descriptor, width))
     load_state_dict_strict(model, read_checkpoint(path), path)
     return WithHead(model, head=None)

@@ -84,7 +84,7 @@ class Attention(nn.Module):
     """Attention within groups of patches, on (B, 1 + steps · patches, D).
 
     A patch attends to the class token and to its group, and the class token to all tokens. With `over=TIME`, a group
-    is the patches at one position; with `over=SPACE`, those of one time step.
+    is the patches at one position; with `over=SPACE`, the patches of one time step.
     """
 
     def __init__(self, over: str) -> None:

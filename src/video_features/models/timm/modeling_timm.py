@@ -66,7 +66,7 @@ def infer_timm_output_shape(model: Any, input_size: tuple[int, int, int]) -> tup
 def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) -> Any:
     """Load a checkpoint in timm's format, in a format that timm can convert, or in EfficientNet-PyTorch's.
 
-    For the last, `packaged_name` maps timm's keys to those of the file.
+    For EfficientNet-PyTorch's format, `packaged_name` maps timm's keys to the file's keys.
     """
     state = read_checkpoint(path)
     model = build_without_init(partial(timm.create_model, name, pretrained=False))
@@ -77,7 +77,8 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
     shapes = get_backbone_shapes(model.state_dict(), classifier)
     prefix, selected = select_backbone(state, shapes, path)
     selected = strip_prefix(selected, prefix)
-    if get_backbone_shapes(selected, classifier).keys() == shapes.keys():
+    has_timm_keys = get_backbone_shapes(selected, classifier).keys() == shapes.keys()
+    if has_timm_keys:
         load_state_dict_strict(model, selected, path, others=_find_candidates(name), classifier=classifier)
         return model
     if prefix:  # timm recognizes some formats by their prefix, such as CLIP's `visual.`
@@ -102,7 +103,7 @@ def _copy_without_classifier(model: Any) -> Any:
 
 
 def _load_converted(name: str, state: StateDict, path: Path) -> Any:
-    """Load keys that are not timm's: it can convert the format in which each model was originally published."""
+    """Load a checkpoint in the model's original format, which timm converts. Raises WeightsError if it does not fit."""
     overlay = {"state_dict": state, "custom_load": False, "source": ""}
     create_model = partial(timm.create_model, name, pretrained=True, pretrained_cfg_overlay=overlay)
     try:

@@ -1,7 +1,7 @@
 """VideoMAE V2's encoder: a vision transformer over patches of two frames, with the published parameter names.
 
 Wang et al.: VideoMAE V2: Scaling Video Masked Autoencoders with Dual Masking, 2023, https://arxiv.org/abs/2303.16727.
-Sizes, names and weights are those of https://github.com/OpenGVLab/VideoMAEv2 at 29eab1e8a588.
+Sizes, names and weights come from https://github.com/OpenGVLab/VideoMAEv2 at 29eab1e8a588.
 """
 
 from __future__ import annotations
