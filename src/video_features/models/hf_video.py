@@ -91,10 +91,10 @@ CARD = ModelCard(
         "tagged": "The authors of [V-JEPA 2](https://github.com/facebookresearch/vjepa2/blob/c2963a47433e/src/datasets/"
         "video_dataset.py), [VideoMAE](https://github.com/MCG-NJU/VideoMAE/blob/14ef8d856287/kinetics.py) and "
         "[X-CLIP](https://github.com/microsoft/VideoX/blob/1744b2159c3d/X-CLIP/datasets/pipeline.py) read videos "
-        "with decord, those of [VideoPrism](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/"
+        "with decord, the authors of [VideoPrism](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/"
         "videoprism/colabs/videoprism_video_encoder_demo.ipynb) with mediapy",
         "bt601": "The authors of [TimeSformer](https://github.com/facebookresearch/TimeSformer/blob/a5ef29a7b726/"
-        "timesformer/datasets/decoder.py) read videos with PyAV before version 17, those of [ViViT]("
+        "timesformer/datasets/decoder.py) read videos with PyAV before version 17; the authors of [ViViT]("
         "https://github.com/deepmind/dmvr/blob/adf78b7a8edd/examples/generate_from_file.py) read JPEG files that the "
         "`ffmpeg` command wrote",
     },
@@ -158,7 +158,7 @@ class Settings(ResizeSettings, ClipSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/vjepa2-vitl-fpc64-256, "
-        "or a folder. `video-features models hf_video` lists those with a known clip length and frame rate.",
+        "or a folder. `video-features models hf_video` lists checkpoints with a known clip length and frame rate.",
         metavar="NAME|DIR",
     )
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(  # type: ignore[assignment]

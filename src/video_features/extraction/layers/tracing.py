@@ -148,7 +148,7 @@ class ModelTrace:
             cause = Message(
                 "{modules}: {} runs {} times in one pass, so it has no single output", name, self._counts[path]
             )
-            raise SettingsError(cause, hints=["choose a module before it, or the one that contains it"])
+            raise SettingsError(cause, hints=["choose a module before it, or its parent module"])
         return path
 
     def _list_candidates(self, wrong_name: str = "") -> str:

@@ -200,7 +200,7 @@ class ModelProbe(ABC, Generic[Details]):
             if not _agree(self._make_item(0, frame_size), self._test_items[0]):
                 self._has_random_transform = True
                 cause = "the transform is random or keeps a state, so features differ between runs"
-                self.warn_once(to_message(cause, hints=["pass the one for evaluation"]))
+                self.warn_once(to_message(cause, hints=["pass the evaluation transform"]))
                 return
 
     def _make_item(self, index: int, frame_size: tuple[int, int]) -> Array:

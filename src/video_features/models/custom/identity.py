@@ -50,7 +50,10 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
             continue
         message = to_message(
             f"{stream.model} gives other results when it is built again, as in a worker process",
-            hints=["load all of its weights, and keep values that your script sets in its attributes, not in modules"],
+            hints=[
+                "load all of its weights",
+                "store configuration on the model object, as changes to imported modules are not sent to workers",
+            ],
         )
         if isinstance(stream.weights, WeightsInMemory):
             raise SettingsError(message)

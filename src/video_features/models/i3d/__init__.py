@@ -116,8 +116,9 @@ class Settings(SizeSettings, FirstClipSettings):
     )
     checkpoint: Literal["reference", "tfhub", "deepmind"] = setting(
         "reference",
-        "Published weights of the rgb stream, each with its own padding: those of the reference tool, or tfhub, on "
-        "which FVD is defined. deepmind runs the former with the original TensorFlow padding in both streams.",
+        "Published weights of the rgb stream, each with its own padding: reference (the reference tool's), or tfhub, "
+        "on which FVD is defined. deepmind runs the reference weights with the original TensorFlow padding in both "
+        "streams.",
         is_recorded_by_default=False,
     )
     logits: bool = setting(False, "Save the 400 class logits instead of the embedding.", is_recorded_by_default=False)

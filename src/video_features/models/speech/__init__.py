@@ -85,7 +85,7 @@ class Settings(AudioSettings, without=list_settings(Group.LAYERS, Group.STEPS)):
     language: str | None = setting(
         None,
         "Spoken language, as a code or an English name, such as fr or French.  "
-        "[default: that of a fine-tuned model, or else detected]",
+        "[default: a fine-tuned model's language, or else detected]",
         metavar="LANGUAGE",
         changes_model=False,
     )

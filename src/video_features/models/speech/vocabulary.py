@@ -118,7 +118,7 @@ def _read_forced_task(vocabulary: Vocabulary, defaults: TaskDefaults, model: str
     token = next((token for token in defaults.forced_tokens if token in vocabulary.languages.values()), None)
     if token is not None and defaults.forced_by == CONFIG_FILE:  # often inherited from OpenAI, who set English
         cause = f"{model}: forced_decoder_ids in {CONFIG_FILE} sets the language to {vocabulary.get_language(token)}"
-        log.warning(to_message(cause, hints=[Hint("for another one, pass {language}")]))
+        log.warning(to_message(cause, hints=[Hint("for another language, pass {language}")]))
     return token, vocabulary.translate in defaults.forced_tokens
 
 
