@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from itertools import chain, count, groupby
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -26,6 +26,7 @@ from ..media.archives.packed_video import PackedVideo
 from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
+from ..media.sources.source_paths import ArchiveMember
 from ..media.video_spec import Video
 from ..messages import Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
@@ -106,11 +107,11 @@ class Task:
 
     def identify_again(self) -> Task:
         """Return the task for the file that is at the video's path now. The file may have changed while queued."""
-        if self.identity is None or not self.is_local:
+        if self.identity is None or self.identity.local_path is None:
             return self
-        path = to_local_path(self.video.path)
+        path = self.identity.local_path
         with suppress(OSError, MediaError):  # `identify` below reports the error
-            version = self.identity.read_version(path)
+            version = path.read_version()
             if self.fingerprint.is_same_file(path, version):
                 return self
             if self.packed is None and is_unchanged(self.identity, version):
@@ -122,8 +123,8 @@ class Task:
 
     def check_unchanged(self) -> None:
         """Raise MediaError if the video has changed since it was identified, or is gone."""
-        if self.is_local:
-            self.fingerprint.check_unchanged(to_local_path(self.video.path))
+        if self.identity is not None and self.identity.local_path is not None:
+            self.fingerprint.check_unchanged(self.identity.local_path)
 
     @property
     def location(self) -> str:
@@ -350,14 +351,14 @@ def list_member_names(video: Video, identity: Identity) -> list[str]:
 
     These are `clips/a` and `shard/clips/a`. The key of a WebDataset sample comes before them.
     """
-    member = split_member_path(identity.address)
-    assert member is not None and identity.packed is not None
+    member = identity.resolved
+    assert isinstance(member, ArchiveMember)
     path = PurePosixPath(member.name)
     folder = path.parent.parent if is_series_path(member.name) else path.parent
     name = (folder / video.named(identity.name)).as_posix()
-    qualified = f"{strip_archive_suffix(Path(member.archive).name).lstrip('.') or '_'}/{name}"
+    qualified = f"{strip_archive_suffix(member.archive_name).lstrip('.') or '_'}/{name}"
     names = [name, qualified, f"{qualified}-{short_hash(identity.address, DIGEST_DIGITS)}"]
-    if identity.packed.has_key:
+    if member.packed.has_key:
         names.insert(0, (folder / video.named(identity.name.partition(".")[0])).as_posix())
     return names
 

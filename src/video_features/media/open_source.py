@@ -13,7 +13,7 @@ import numpy as np
 
 from ..errors import MediaError
 from ..messages import Message
-from ..storage.paths.locations import is_http_url, is_remote, to_local_path
+from ..storage.paths.locations import is_http_url
 from ..storage.paths.member_paths import find_archive_format
 from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
@@ -27,7 +27,7 @@ from .sources.image_folders import UNSUPPORTED_IMAGE_SUFFIXES
 from .sources.memory_frames import FrameIterator, as_source, check_frame_array
 from .sources.memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
 from .sources.remote_files import InterruptibleFile, open_remote
-from .sources.source_paths import is_frame_folder
+from .sources.source_paths import ArchiveMember, FrameFolder, RemoteFile, ResolvedPath, resolve_unpacked_path
 from .timeline.segments import Segment
 
 
@@ -67,17 +67,34 @@ def open_source(
     if isinstance(source, MemoryVideo):
         assert isinstance(source, EncodedVideo)
         return _open_file(cast(IO[bytes], InterruptibleFile(BytesIO(source.content))), "", identity, fps, segment)
-    location = os.fspath(source)
-    if identity.packed is not None:
-        return _open_packed(identity.packed, identity, fps, segment)
-    if not is_remote(location):
-        path = to_local_path(location)
-        if is_frame_folder(path):
-            from .formats.stills import ImageFolder
+    return _open_path(os.fspath(source), identity, fps, segment)
 
-            return ImageFolder(identity, fps=fps, segment=segment)
-        # Without the `file:` prefix, FFmpeg would parse the text before a colon in the name as a protocol.
-        return _open_file(f"file:{path}", location, identity, fps, segment)
+
+def _open_path(location: str, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
+    resolved = _get_resolved_path(location, identity)
+    if isinstance(resolved, ArchiveMember):
+        return _open_packed(resolved.packed, identity, fps, segment)
+    if isinstance(resolved, RemoteFile):
+        return _open_url(resolved.path, identity, fps, segment)
+    if isinstance(resolved, FrameFolder):
+        from .formats.stills import ImageFolder
+
+        return ImageFolder(identity, fps=fps, segment=segment)
+    # Without the `file:` prefix, FFmpeg would parse the text before a colon in the name as a protocol.
+    return _open_file(f"file:{Path(resolved.path)}", location, identity, fps, segment)
+
+
+def _get_resolved_path(location: str, identity: Identity) -> ResolvedPath:
+    """Return what `identify` has resolved, unless the caller opens another path, such as a downloaded copy."""
+    resolved = identity.resolved
+    if isinstance(resolved, ArchiveMember):
+        return resolved
+    if resolved is not None and resolved.path == location:
+        return resolved
+    return resolve_unpacked_path(location)
+
+
+def _open_url(location: str, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
     file = open_remote(location)
     if identity.size_bytes is None and is_http_url(location):  # the server was busy during `identify`
         identity = replace(identity, size_bytes=file.seek(0, os.SEEK_END))
@@ -108,8 +125,11 @@ def _open_npy(file: str | IO[bytes], identity: Identity, fps: float | None, segm
     from .containers.container import to_binary_file
     from .formats.stills import FrameArray
 
-    is_plain_file = isinstance(file, str) and identity.packed is None
-    frames = as_source(load_npy(Path(identity.address) if is_plain_file else to_binary_file(file), identity.location))
+    if isinstance(file, str) and identity.packed is None:
+        array = load_npy(Path(identity.address), identity.location)
+    else:
+        array = load_npy(to_binary_file(file), identity.location)
+    frames = as_source(array)
     check_frame_array(frames, identity.location)
     return FrameArray(frames, identity, fps=fps, segment=segment)
 
@@ -117,7 +137,12 @@ def _open_npy(file: str | IO[bytes], identity: Identity, fps: float | None, segm
 def _open_file(
     file: str | IO[bytes], location: str, identity: Identity, fps: float | None, segment: Segment | None
 ) -> MediaSource:
-    """Open a file with FFmpeg, or with Pillow if FFmpeg would decode only part of it."""
+    """Open a file with FFmpeg, or with Pillow if FFmpeg would decode only part of it.
+
+    Args:
+        file: A URL that FFmpeg can open, or a file object.
+        location: The path, URL or member name that the file came from. Empty for a video in memory.
+    """
     # Lazy: these import FFmpeg, and the imports further down import Pillow.
     from .containers.container import close_on_error, read_first_bytes, to_binary_file
     from .containers.media_file import MediaFile
@@ -127,14 +152,15 @@ def _open_file(
 
     warnings = SourceWarnings(identity.location)
     head = b""
-    with suppress(OSError):  # FFmpeg reports it
+    with suppress(OSError):  # FFmpeg reports the error when it opens the file
         head = read_first_bytes(file, SNIFF_BYTES)
     _check_not_archive(head, identity.location)
     if pointer := describe_pointer(head):
         raise MediaError(f"{identity.location}: {pointer}")
     if head.startswith(np.lib.format.MAGIC_PREFIX):
         return _open_npy(file, identity, fps, segment)
-    if PLAYLIST_TAG in head and (identity.packed is not None or not location):
+    is_standalone_file = bool(location) and identity.packed is None
+    if PLAYLIST_TAG in head and not is_standalone_file:
         raise MediaError(f"{identity.location}: a playlist, which is read only as a file of its own")
     is_raw = location.lower().endswith(UNSUPPORTED_IMAGE_SUFFIXES)  # camera raw formats have a TIFF header
     if is_tiff(head) and not is_raw:

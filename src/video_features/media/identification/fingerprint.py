@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -11,9 +11,8 @@ from ...errors import MediaError
 from ...storage.atomic_write import Readable, hash_files
 from ...storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
 from ...storage.paths.locations import describe_stat_error
-from ..sources.image_folders import list_images
-from ..sources.source_paths import is_frame_folder
-from .identity import FileVersion, Identity
+from ..sources.source_paths import ArchiveMember, FileVersion, VersionedPath
+from .identity import Identity
 from .sample_digest import hash_samples
 
 SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
@@ -38,7 +37,7 @@ def may_be_same_content(saved: Content, current: Content) -> bool:
 
 
 def is_same_content(saved: Content, current: Content) -> bool:
-    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if it must be.
+    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if necessary.
 
     Only the SHA-256 is proof: files from one archive can share their size, their time and their samples.
     """
@@ -67,15 +66,19 @@ def reads_most_of_file(
     if not duration:
         return seconds_read is None
     seconds = duration if seconds_read is None else seconds_read
-    frames = settings.get("extraction_total") or seconds * (settings.get("extraction_fps") or 1)
-    return min(seconds, frames * SECONDS_READ_PER_SEEK) >= duration / 2
+    num_frames = settings.get("extraction_total")
+    if not num_frames:
+        fps = settings.get("extraction_fps") or 1  # one frame per second already reads everything
+        num_frames = seconds * fps
+    decoded_seconds = min(seconds, num_frames * SECONDS_READ_PER_SEEK)
+    return decoded_seconds >= duration / 2
 
 
 @dataclass
 class Fingerprint:
     """The digests of a file or an image folder, each computed on first use.
 
-    They are None for a URL, an array and a playlist, and if the source cannot be read or no longer has `identity`.
+    The digests are None for a URL, an array and a playlist, and if the source cannot be read or has changed.
 
     Attributes:
         error: Why a digest of a local source is missing.
@@ -119,19 +122,23 @@ class Fingerprint:
             return None
         return self._get_digest("sha256", lambda files: hash_files(files, on_block))
 
-    def check_unchanged(self, path: Path) -> None:
-        """Raise MediaError unless what was just read from a path is the file that has `identity`."""
+    def check_unchanged(self, source: VersionedPath) -> None:
+        """Raise MediaError if a source that was just read no longer matches `identity`, or is gone."""
         location = self.identity.location
         try:
-            is_same = self.is_same_file(path, self.identity.read_version(path))
+            is_same = self.is_same_file(source, source.read_version())
         except OSError as error:
-            cause = describe_stat_error(path, error)
+            cause = describe_stat_error(Path(source.path), error)
             raise MediaError(f"{location}: became inaccessible while it was being read ({cause})") from error
         if not is_same:
             raise MediaError(f"{location}: changed while it was being read", hints=["run the command again"])
 
-    def is_same_file(self, path: Path, version: FileVersion) -> bool:
-        """Also notice a swap with a file of the same size and time. A new inode number alone does not prove one."""
+    def is_same_file(self, source: VersionedPath, version: FileVersion) -> bool:
+        """Return whether a source, which now has `version`, is still the file that was identified.
+
+        This also detects a swap with another file of the same size and time. A new inode number alone does not prove a
+        swap, because FUSE mounts renumber files.
+        """
         if not is_unchanged(self.identity, version):
             return False
         if version.inode == self.identity.inode:
@@ -139,12 +146,7 @@ class Fingerprint:
         if version.changed_ns != self.identity.changed_ns:
             return False
         sample_digest = self.digests.get("sample")
-        return sample_digest is None or sample_digest == hash_samples(self._list_files(path))
-
-    def _list_files(self, path: Path) -> Sequence[Readable]:
-        if self.identity.packed is not None:
-            return self.identity.packed.list_files()
-        return list_images(path, str(path)).paths if is_frame_folder(path) else [path]
+        return sample_digest is None or sample_digest == hash_samples(source.list_files())
 
     def _get_digest(self, name: str, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
         if name not in self.digests:
@@ -153,12 +155,14 @@ class Fingerprint:
 
     def _compute_digest(self, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
         """Apply `compute` to the source's files. Returns None if they are unreadable or have changed."""
-        if self.identity.modified_ns is None:  # not a local file
+        source = self.identity.local_path
+        if source is None:
             return None
-        path = Path(self.identity.address)
+        if not isinstance(source, ArchiveMember):  # an archive's path is absolute already
+            source = replace(source, path=self.identity.address)  # the working directory may have changed
         try:
-            digest = compute(self._list_files(path))
-            self.check_unchanged(path)
+            digest = compute(source.list_files())
+            self.check_unchanged(source)
         except (OSError, MediaError) as error:
             self.error = error
             return None

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
-from typing import IO, Any, NamedTuple, Protocol, TypedDict
+from typing import IO, Any, Protocol, TypedDict
 
 import numpy as np
 import numpy.typing as npt
@@ -35,16 +35,32 @@ from ...storage.paths.locations import (
     local_address,
     to_local_path,
 )
-from ...storage.paths.member_paths import MemberPath, join_member_path, split_member_path, strip_archive_suffix
+from ...storage.paths.member_paths import (
+    MemberPath,
+    join_member_path,
+    split_member_path,
+    stat_archive,
+    strip_archive_suffix,
+)
 from ..archives.archive import open_archive
 from ..archives.packed_video import PackedVideo
 from ..formats.npy import NPY_SUFFIX
 from ..parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
-from ..sources.image_folders import is_series_path, list_images
+from ..sources.image_folders import is_series_path
 from ..sources.memory_frames import FrameIterator, check_frame_array, hash_frames
 from ..sources.memory_sources import MemoryVideo
 from ..sources.remote_files import get_remote_size, open_remote
-from ..sources.source_paths import stat_source
+from ..sources.source_paths import (
+    ArchiveMember,
+    FileVersion,
+    FrameFolder,
+    FrameSeries,
+    LocalFile,
+    RemoteFile,
+    ResolvedPath,
+    VersionedPath,
+    stat_unpacked_path,
+)
 
 log = logging.getLogger(__name__)
 
@@ -92,10 +108,12 @@ class Identity:
         address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or the digest
             of an array.
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
-        modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
+        modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. A member of an archive
+            has the archive's time. None unless the source is local.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
-        inode: Like `changed_ns`, the ctime, a hint that another file of equal size and time has taken the path.
-        packed: For a video in an archive, where its bytes are. It has its own size, and the archive's times.
+        inode: The inode number. A new number suggests that another file of equal size and time has taken the path.
+        changed_ns: The ctime, which confirms what a new inode number suggests.
+        resolved: What the source's path refers to. None for a source in memory.
     """
 
     name: str
@@ -106,39 +124,22 @@ class Identity:
     is_stills: bool = False
     inode: int | None = field(default=None, compare=False)
     changed_ns: int | None = field(default=None, compare=False)
-    packed: PackedVideo | None = field(default=None, compare=False, repr=False)
+    resolved: ResolvedPath | None = field(default=None, compare=False, repr=False)
 
-    def read_version(self, path: Path) -> FileVersion:
-        """Return the version that is at this source's path now. Raises OSError or MediaError."""
-        if self.packed is None:
-            return read_version(path)
-        status = stat_source(path)
-        archive = self.packed.archive
-        has_kept_size = status.st_size == archive.size_bytes or any(
-            status.st_size == part.size for part in archive.parts
-        )
-        size = self.packed.size_bytes if has_kept_size else 0  # or it is unknown
-        return FileVersion(size, self.packed.get_modified_ns(status.st_mtime_ns), status.st_ino, status.st_ctime_ns)
+    @property
+    def packed(self) -> PackedVideo | None:
+        """For a video in an archive, where its bytes are."""
+        return self.resolved.packed if isinstance(self.resolved, ArchiveMember) else None
+
+    @property
+    def local_path(self) -> VersionedPath | None:
+        """`resolved` if the source is on a local file system, where it can be hashed and checked for changes."""
+        if self.modified_ns is None or isinstance(self.resolved, RemoteFile):
+            return None
+        return self.resolved
 
     def with_version(self, version: FileVersion) -> Identity:
         return replace(self, **version._asdict())
-
-
-class FileVersion(NamedTuple):
-    size_bytes: int
-    modified_ns: int
-    inode: int
-    changed_ns: int
-
-
-def read_version(path: Path, location: str = "") -> FileVersion:
-    """Return the version of a file or an image folder, as it is now. Raises OSError or MediaError."""
-    status = stat_source(path)
-    if not stat.S_ISDIR(status.st_mode):
-        return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
-    images = [image.stat() for image in list_images(path, location or str(path)).paths]
-    size = sum(image.st_size for image in images)
-    return FileVersion(size, max(image.st_mtime_ns for image in images), status.st_ino, status.st_ctime_ns)
 
 
 def identify(
@@ -173,21 +174,30 @@ def identify(
         return _identify_member(location, member, get_address)
     if is_remote(location):
         return _identify_remote(location)
+    return _identify_local(location, get_address)
+
+
+def _identify_local(location: str, get_address: Callable[[str], str]) -> Identity:
+    """Identify a file, which takes one `stat`, or a folder or series of frames."""
     # Building a Path takes longer than all the rest, so it is done only if it might change the string.
     folder, name = os.path.split(location)
-    file = location if name.strip(".") and ":" not in folder else str(to_local_path(location))
+    file = location
+    if not name.strip(".") or ":" in folder:  # ends with `/`, `.` or `..`, or may be a `file://` URL
+        path = to_local_path(location)
+        file, name = str(path), path.name
     try:
-        status = stat_source(file)
+        status = stat_unpacked_path(file)
         if stat.S_ISDIR(status.st_mode):
             return _identify_folder(Path(file), location)
         address = get_address(file)
     except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
         raise MediaError(f"{location}: {describe_stat_error(Path(file), error)}") from None
-    if not stat.S_ISREG(status.st_mode) and (kind := describe_special_file(status.st_mode)):
-        raise MediaError(f"{location}: expected a file, found {kind}")
+    if not stat.S_ISREG(status.st_mode):
+        kind = describe_special_file(status.st_mode)
+        if kind:
+            raise MediaError(f"{location}: expected a file, found {kind}")
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
-    name = name if file is location else Path(file).name
     is_stills = _is_frame_stack(name, lambda: Path(file).open("rb", SMALL_BUFFER_BYTES))  # noqa: SIM115
     return Identity(
         get_stem(name),
@@ -198,6 +208,7 @@ def identify(
         is_stills,
         status.st_ino,
         status.st_ctime_ns,
+        LocalFile(file),
     )
 
 
@@ -208,33 +219,59 @@ def get_stem(name: str) -> str:
 
 
 def _identify_member(location: str, member: MemberPath, get_address: Callable[[str], str]) -> Identity:
-    displayed = display_location(location)
+    """Identify a path that seems to lead into an archive."""
     try:
-        try:
-            archive = open_archive(member.archive)
-        except MediaError:
-            if not is_remote(location):
-                raise
-            return _identify_remote(location)  # a remote folder may be named `a.zip`
-        if is_remote(location) and member.name and not archive.has(member.name) and not archive.num_listed:
-            with log_and_ignore(MediaError, log, "%s is not a file of its own", displayed):
-                return _identify_remote(location)  # the server has sent the index page of such a folder
-        packed = archive.find_video(member.name, displayed)
-        inode = None if is_remote(location) else stat_source(location).st_ino
+        if is_remote(location):
+            return _identify_remote_member(location, member)
+        packed = open_archive(member.archive).find_video(member.name, display_location(location))
+        inode = stat_archive(member.archive).st_ino
     except (OSError, ValueError) as error:
-        raise MediaError(f"{displayed}: {describe_stat_error(Path(member.archive), error)}") from error
-    if is_remote(location):
-        address = display_location(join_member_path(member.archive, member.name))
+        cause = describe_stat_error(Path(member.archive), error)
+        raise MediaError(f"{display_location(location)}: {cause}") from error
+    address = str(Path(get_address(member.archive), member.name))
+    return _build_member_identity(location, member, packed, address, inode)
+
+
+def _identify_remote_member(url: str, member: MemberPath) -> Identity:
+    """Identify a member of a remote archive, or a file in a remote folder that is only named like an archive."""
+    displayed = display_location(url)
+    try:
+        archive = open_archive(member.archive)
+    except MediaError:
+        return _identify_remote(url)
+    if member.name and not archive.has(member.name) and not archive.num_listed:
+        # What looks like an empty archive may be the server's index page for a folder.
+        with log_and_ignore(MediaError, log, "%s is not a file of its own", displayed):
+            return _identify_remote(url)
+    packed = archive.find_video(member.name, displayed)
+    address = display_location(join_member_path(member.archive, member.name))
+    return _build_member_identity(url, member, packed, address, inode=None)
+
+
+def _build_member_identity(
+    location: str, member: MemberPath, packed: PackedVideo, address: str, inode: int | None
+) -> Identity:
+    """Return a member's identity, with the name that it would have if `a.zip` were unpacked into a folder `a`."""
+    archive_name = Path(display_location(member.archive)).name
+    unpacked = PurePosixPath(strip_archive_suffix(archive_name), member.name)
+    if not packed.is_frames:
+        name = unpacked.stem
+    elif is_series_path(member.name):
+        name = unpacked.parent.name
     else:
-        address = str(Path(get_address(member.archive), member.name))
-    path = PurePosixPath(strip_archive_suffix(Path(display_location(member.archive)).name), member.name)
-    name = path.stem
-    if packed.is_frames:
-        name = path.parent.name if is_series_path(member.name) else path.name
-    is_stills = packed.is_frames or _is_frame_stack(path.name, lambda: packed.list_files()[0].open())
-    file = packed.archive
-    modified_ns = None if file.modified_ns is None else packed.get_modified_ns(file.modified_ns)
-    return Identity(name, displayed, address, packed.size_bytes, modified_ns, is_stills, inode, file.changed_ns, packed)
+        name = unpacked.name
+    archive = packed.archive
+    return Identity(
+        name,
+        display_location(location),
+        address,
+        size_bytes=packed.size_bytes,
+        modified_ns=None if archive.modified_ns is None else packed.get_modified_ns(archive.modified_ns),
+        is_stills=packed.is_frames or _is_frame_stack(unpacked.name, lambda: packed.list_files()[0].open()),
+        inode=inode,
+        changed_ns=archive.changed_ns,
+        resolved=ArchiveMember(archive_name, member.name, packed),
+    )
 
 
 def _identify_remote(url: str) -> Identity:
@@ -251,7 +288,7 @@ def _identify_remote(url: str) -> Identity:
         # Drop the query: it may hold a signature, which is secret and changes.
         address = display_location(parts._replace(query="", fragment="").geturl())
     is_stills = not is_redacted(url) and _is_frame_stack(path.name, partial(open_remote, url))
-    return Identity(path.stem, display_location(url), address, size, is_stills=is_stills)
+    return Identity(path.stem, display_location(url), address, size, is_stills=is_stills, resolved=RemoteFile(url))
 
 
 def _is_frame_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
@@ -267,7 +304,15 @@ def _is_frame_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
         return False
 
 
-def _identify_folder(folder: Path, location: str) -> Identity:
-    address = local_address(folder)
-    name = Path(address).parent.name if is_series_path(folder) else Path(address).name
-    return Identity(name, str(folder), address, is_stills=True).with_version(read_version(folder, location))
+def _identify_folder(path: Path, location: str) -> Identity:
+    """Identify a folder of frames, or a series of frames. Both are named after the folder."""
+    address = local_address(path)
+    frames: FrameFolder
+    if is_series_path(path):
+        frames = FrameSeries(str(path))
+        name = Path(address).parent.name
+    else:
+        frames = FrameFolder(str(path))
+        name = Path(address).name
+    identity = Identity(name, str(path), address, is_stills=True, resolved=frames)
+    return identity.with_version(frames.read_version(location))
