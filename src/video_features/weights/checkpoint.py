@@ -37,8 +37,9 @@ def read_checkpoint(path: Path) -> StateDict:
             pickle, or the index of a sharded checkpoint.
 
     Returns:
-        The tensors by name, without a wrapper such as `state_dict` or `model_state_dict`, and only those under the
-        user's `weights_key`. Other prefixes, such as `module.`, are left to `load_state_dict_strict`.
+        The tensors by name, without a wrapper such as `state_dict` or `model_state_dict`. If the user has set
+        `weights_key`, only the tensors under that key are returned. Other prefixes, such as `module.`, are left to
+        `load_state_dict_strict`.
 
     Raises:
         WeightsError: The file is corrupt or not a checkpoint, or a shard does not match its index.
@@ -181,7 +182,7 @@ def load_state_dict_strict(
         path: The checkpoint file, for error messages.
         published_name: Maps a key of the model to its key in `state`, if they differ.
         aliases: {alias: key} for tensors that `state` contains twice. Aliases must be present but are not loaded.
-        others: Other variants of the model. The error names those that `state` fits.
+        others: Other variants of the model. The error names the variants that `state` fits.
         classifier: The submodules on which no embedding depends, as `state` names them, such as `["fc"]`. They may be
             absent or different, unless their outputs are requested.
 
@@ -200,6 +201,7 @@ def load_state_dict_strict(
     problems = _load_matching(model, state, saved_name, aliases)
     if not problems:
         return
+    # Try again without the classifier, which fine-tuning often replaces or removes.
     ignored = [prefix + module for module in classifier]
     backbone_problems = _load_matching(model, state, saved_name, aliases, ignored)
     if backbone_problems:
@@ -225,26 +227,45 @@ def _load_matching(
     aliases: Aliases,
     ignored: Collection[str] = (),
 ) -> str:
-    """Load the tensors that fit, and describe the others ("" if all fit), except in the submodules `ignored`."""
+    """Load the tensors that fit, and return a description of the problems, or "" if there are none.
+
+    The submodules in `ignored` are neither loaded nor checked. See `load_state_dict_strict` for the other arguments.
+    """
     state = {name: tensor for name, tensor in state.items() if not is_within(name, ignored)}
     params = model.state_dict()
-    published = {name: published_name(name) for name in params}
-    shapes = {published[name]: tensor.shape for name, tensor in params.items()}
-    required_aliases = {alias: shapes[name] for alias, name in aliases.items() if name in shapes and name in state}
-    mismatched = {
+    expected_shapes = {published_name(name): tensor.shape for name, tensor in params.items()}
+    alias_shapes = _get_alias_shapes(state, expected_shapes, aliases)
+    expected_shapes |= alias_shapes
+    wrong_shapes = _describe_wrong_shapes(state, expected_shapes)
+    unknown = [name for name in state if name not in expected_shapes]
+
+    # Layers upgrade or drop the keys of their older versions. So PyTorch also gets the unknown keys, and decides which
+    # keys are missing or unexpected.
+    tensors = {name: state[name] for name in unknown if name not in params}
+    for name in params:
+        key = published_name(name)
+        if key in state and key not in wrong_shapes:
+            tensors[name] = state[key]
+    result = model.load_state_dict(tensors, strict=False)
+
+    required = [*map(published_name, result.missing_keys), *alias_shapes]
+    missing = [name for name in required if name not in state and not is_within(name, ignored)]
+    unexpected = [name for name in unknown if name in params or name in result.unexpected_keys]
+    return _describe_problems({"missing": missing, "unexpected": unexpected, "wrong shape": [*wrong_shapes.values()]})
+
+
+def _get_alias_shapes(state: StateDict, shapes: Mapping[str, torch.Size], aliases: Aliases) -> dict[str, torch.Size]:
+    """Return {alias: expected shape}. An alias is required if both the model and `state` have the original tensor."""
+    return {alias: shapes[name] for alias, name in aliases.items() if name in shapes and name in state}
+
+
+def _describe_wrong_shapes(state: StateDict, expected_shapes: Mapping[str, torch.Size]) -> dict[str, str]:
+    """Return {key: description} for the tensors that do not have the expected shape."""
+    return {
         name: f"{name} {tuple(state[name].shape)}, expected {tuple(shape)}"
-        for name, shape in (shapes | required_aliases).items()
+        for name, shape in expected_shapes.items()
         if name in state and not _fits(state[name].shape, shape)
     }
-    renamed = {name: state[key] for name, key in published.items() if key in state and key not in mismatched}
-    unknown = {name: tensor for name, tensor in state.items() if name not in shapes and name not in required_aliases}
-    # Layers upgrade or drop keys of their older versions, so PyTorch decides what is missing and unexpected.
-    extra = {name: tensor for name, tensor in unknown.items() if name not in params}
-    result = model.load_state_dict(extra | renamed, strict=False)
-    missing = [name for name in (*map(published_name, result.missing_keys), *required_aliases) if name not in state]
-    missing = [name for name in missing if not is_within(name, ignored)]
-    unexpected = [name for name in unknown if name in params or name in result.unexpected_keys]
-    return _describe_problems({"missing": missing, "unexpected": unexpected, "wrong shape": list(mismatched.values())})
 
 
 def _fits(shape: tuple[int, ...], expected: tuple[int, ...]) -> bool:

@@ -101,13 +101,14 @@ def _truncated_safetensors(path: Path, header_bytes: int, size: int) -> str:
 
 
 def _sniff_text(head: bytes) -> str:
+    """Describe a text file, such as a saved error page. Return "" for binary content."""
     try:
         text = head.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         if error.start < len(head) - 4:  # not just a character cut off at the end of `head`
             return ""
         text = head[: error.start].decode("utf-8-sig")
-    if any(ord(character) < 32 and character not in "\t\n\r\f" for character in text):
+    if any(character < " " and character not in "\t\n\r\f" for character in text):  # control characters
         return ""
     start = text.lstrip().lower().encode()
     if start.startswith(HTML_PREFIXES):

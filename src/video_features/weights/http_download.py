@@ -134,16 +134,21 @@ def _fetch_rest(url: str, part: Path) -> bool:
         length = response.headers.get("Content-Length")
         total = None if length is None else offset + int(length)
         log.info("Downloading %s%s", display_location(url), "" if total is None else f" ({total / 1e6:.1f} MB)")
-        with (
-            part.open("ab" if offset else "wb") as file,
-            tqdm(total=total, initial=offset, unit="B", unit_scale=True, desc=part.stem, disable=None) as bar,
-        ):
-            logged_at = time.monotonic()
-            while block := response.read(BLOCK_BYTES):
-                file.write(block)
-                bar.update(len(block))
-                if bar.disable and time.monotonic() - logged_at > LOG_INTERVAL_SECONDS:
-                    logged_at = time.monotonic()
-                    of_total = "" if total is None else f" of {total / 1e6:.1f}"
-                    log.info("Downloading %s: %.1f%s MB so far", part.stem, file.tell() / 1e6, of_total)
+        _write_response(response, part, offset, total)
         return total is None or _get_size(part) == total
+
+
+def _write_response(response: Any, part: Path, offset: int, total: int | None) -> None:
+    """Write a response to `part` from `offset` on. Show a progress bar or, without a terminal, log the progress."""
+    with (
+        part.open("ab" if offset else "wb") as file,
+        tqdm(total=total, initial=offset, unit="B", unit_scale=True, desc=part.stem, disable=None) as bar,
+    ):
+        logged_at = time.monotonic()
+        while block := response.read(BLOCK_BYTES):
+            file.write(block)
+            bar.update(len(block))
+            if bar.disable and time.monotonic() - logged_at > LOG_INTERVAL_SECONDS:
+                logged_at = time.monotonic()
+                of_total = "" if total is None else f" of {total / 1e6:.1f}"
+                log.info("Downloading %s: %.1f%s MB so far", part.stem, file.tell() / 1e6, of_total)

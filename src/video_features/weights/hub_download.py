@@ -36,7 +36,7 @@ _unreachable_until: dict[tuple[str, bool], float] = {}  # {(endpoint, is_optiona
 
 
 class HubUnavailableError(WeightsError):
-    """A file is not cached, and the Hub is unreachable or busy, so it is unknown whether the repository has it."""
+    """A file is not cached, and the Hub is unreachable or busy, so the file may or may not exist."""
 
 
 def download_first_available(repository: str, filenames: Sequence[str], revision: str = "") -> Path:
@@ -77,10 +77,10 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
 
 
 def download_companions(repository: str, filenames: Sequence[str], snapshot: Path, command: str) -> None:
-    """Download those of a model's small files that its repository has. Raises WeightsError if the Hub is unavailable.
+    """Download a model's small files, if its repository has them. Raises WeightsError if the Hub is unavailable.
 
-    With HF_HUB_OFFLINE, only the config is required: no repository has all the others, and a copied cache may not
-    record which ones it lacks.
+    With HF_HUB_OFFLINE, only the config is required: no repository has all the other files, and a copied cache may not
+    record which files the repository lacks.
     """
     unchecked = []
     for filename in filenames:
@@ -166,7 +166,7 @@ def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bo
             call_hub_with_retries(probe)
     except Exception as error:  # the type depends on the library's HTTP client
         status = getattr(getattr(error, "response", None), "status_code", None)
-        if status is not None and not is_retryable_status(status):  # the download explains it
+        if status is not None and not is_retryable_status(status):  # the download will report this status
             return True
         if is_optional and is_temporary_dns_failure(error):  # the previous lookup worked, so let the download retry
             return True

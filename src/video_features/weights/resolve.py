@@ -39,7 +39,7 @@ REFERENCE_WEIGHTS_URL = (
     "https://github.com/v-iashin/video_features/raw/a2f61b7a4cf0ca6a2d91dcc2182f57e7cfd12664/models/"
 )
 
-MIN_HASH_DIGITS = 8  # of the SHA-256 in the name of a PyTorch checkpoint
+MIN_HASH_DIGITS = 8  # a PyTorch checkpoint's name has at least this many digits of its SHA-256
 FETCH_COMMAND = "video-features weights fetch"
 
 
@@ -104,9 +104,11 @@ class Weights:
         """The location as text: a path, a URL, `hf-hub:REPOSITORY[@REVISION]` or `none published`."""
         if self.path is not None:
             return str(self.path)
-        if self.url or not self.repository:
-            return self.url or "none published"
-        return f"hf-hub:{join_revision(self.repository, self.revision)}"
+        if self.url:
+            return self.url
+        if self.repository:
+            return f"hf-hub:{join_revision(self.repository, self.revision)}"
+        return "none published"
 
 
 @dataclass(frozen=True)

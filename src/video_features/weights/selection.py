@@ -28,12 +28,14 @@ MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed us
 ROOT_KEY = "."  # selects the tensors without a prefix
 COMPILE_WRAPPER = "_orig_mod"  # what torch.compile adds to the names of a model, or of each compiled block
 MAX_LISTED_CHOICES = 8
-NEAR_MISS = 0.8  # tensors that match this well, relative to the best, may be the ones that the user means
+NEAR_MISS = 0.8  # a prefix that reaches this fraction of the best score may be what the user intends
 
 
 @dataclass(frozen=True)
 class LoadOptions:
-    """What the settings ask of a checkpoint. A family's `build_model` gets only a path, so `apply` passes these on.
+    """The settings that affect how a checkpoint is loaded.
+
+    A family's `build_model` gets only a path, so `apply` passes the options through a context variable.
 
     Attributes:
         key: The setting `weights_key`.
@@ -60,27 +62,48 @@ _options = ContextVar("load_options", default=DEFAULT_OPTIONS)
 
 
 def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) -> Any:
-    """Return the named tensors in the content of a file. If there are none, return what is in their place."""
-    main = saved
-    wrappers = []
-    for wrapper in MAIN_WRAPPERS:
-        if isinstance(main, Mapping) and isinstance(main.get(wrapper), Mapping):
-            main = main[wrapper]
-            wrappers.append(wrapper)
-    main_prefix = "".join(f"{wrapper}." for wrapper in wrappers)
+    """Return the state dict in a checkpoint's unpickled content, or the part of it that `weights_key` selects.
+
+    If the content has no state dict, return the object that is in its place, for the caller to report.
+    """
+    main_prefix, main = _enter_main_wrappers(saved)
     states = dict(_iter_state_dicts(saved, is_tensor, "", set()))
-    # Unlike a model's tensors, metrics and random states have no dots in their names.
-    models = {prefix: state for prefix, state in states.items() if any("." in name for name in state)} or states
-    if not models:
+    if not states:
         return main
+    models = _select_model_states(states)
     tensors = {prefix + name: tensor for prefix, state in models.items() for name, tensor in state.items()}
-    if main_prefix not in states:
-        main = next(iter(models.values())) if len(models) == 1 else tensors
     key = _options.get().key
-    if key is None and main_prefix in states:
-        _warn_about_copies(path, main_prefix, states)
+    if main_prefix in states:
+        if key is None:
+            _warn_about_copies(path, main_prefix, states)
+    elif len(models) == 1:
+        (main,) = models.values()
+    else:  # `select_backbone` chooses among them
+        main = tensors
     if key is None or key == ROOT_KEY:
         return main
+    return _select_by_key(key, main, tensors, path)
+
+
+def _enter_main_wrappers(saved: Any) -> tuple[str, Any]:
+    """Descend through the usual wrappers. Return their prefix, such as `state_dict.model.`, and what they contain."""
+    prefix = ""
+    content = saved
+    for wrapper in MAIN_WRAPPERS:
+        if isinstance(content, Mapping) and isinstance(content.get(wrapper), Mapping):
+            content = content[wrapper]
+            prefix += f"{wrapper}."
+    return prefix, content
+
+
+def _select_model_states(states: dict[str, Mapping[str, Any]]) -> dict[str, Mapping[str, Any]]:
+    """Drop metrics and random states, whose tensors have no dots in their names, unless nothing else would be left."""
+    models = {prefix: state for prefix, state in states.items() if any("." in name for name in state)}
+    return models or states
+
+
+def _select_by_key(key: str, main: Mapping[str, Any], tensors: Mapping[str, Any], path: Path) -> dict[str, Any]:
+    """Return the tensors under `weights_key`: in the main state dict, or else among all `tensors` of the file."""
     prefix = key.removesuffix(".") + "."
     selected = strip_prefix(main, prefix) or strip_prefix(tensors, prefix)
     if not selected:  # `select_backbone` suggests keys without the wrappers of torch.compile
@@ -111,22 +134,33 @@ def select_backbone(
         state = remove_compile_wrappers(state)
     scores = _score_prefixes(state, shapes) or {"": 0}
     top_score = max(scores.values())
-    best, *others = sorted(prefix for prefix, score in scores.items() if score == top_score)
-    is_chosen = best == "" and _options.get().key is not None
-    if others and not is_chosen:
-        keys = [_to_key(prefix, [best, *others]) for prefix in (best, *others)]
-        raise WeightsError(
-            f"{path}: has several sets of weights for this model: {_join(keys)}",
-            hints=[Hint("choose one, as in {weights_key}", weights_key=keys[-1])],
-        )
-    near_misses = [prefix for prefix, score in scores.items() if NEAR_MISS * top_score < score < top_score]
-    if near_misses and not is_chosen:
-        used, *unused = (_to_key(prefix, [best, *near_misses]) for prefix in (best, *near_misses))
+    best, *ties = sorted(prefix for prefix, score in scores.items() if score == top_score)
+    is_chosen_by_user = best == "" and _options.get().key is not None
+    if not is_chosen_by_user:
+        if ties:
+            raise _ambiguous_prefix_error(path, [best, *ties])
+        _log_chosen_prefix(path, best, scores)
+    names = (name for name in state if name.startswith(best) and not name.startswith(tuple(ties)))
+    return best, {name: state[name] for name in names}
+
+
+def _ambiguous_prefix_error(path: Path, prefixes: Sequence[str]) -> WeightsError:
+    keys = [_to_key(prefix, prefixes) for prefix in prefixes]
+    return WeightsError(
+        f"{path}: has several sets of weights for this model: {_join(keys)}",
+        hints=[Hint("choose one, as in {weights_key}", weights_key=keys[-1])],
+    )
+
+
+def _log_chosen_prefix(path: Path, best: str, scores: Mapping[str, int]) -> None:
+    """Log which tensors are used. This is a warning if the tensors under another prefix match almost as well."""
+    near_misses = [prefix for prefix, score in scores.items() if NEAR_MISS * scores[best] < score < scores[best]]
+    if near_misses:
+        candidates = [best, *near_misses]
+        used, *unused = (_to_key(prefix, candidates) for prefix in candidates)
         log.warning("%s: using %s, because some tensors of %s do not fit this model", path, used, _join(unused))
     elif best:
         log.debug("%s: using the tensors under %s", path, best)
-    names = (name for name in state if name.startswith(best) and not name.startswith(tuple(others)))
-    return best, {name: state[name] for name in names}
 
 
 def check_classifier_unused(path: Path, classifier: Collection[str], problems: str) -> None:
@@ -203,7 +237,8 @@ def _score_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int]
             rest = name.removeprefix(prefix)
             if rest in shapes:
                 matches[prefix] += 2 if shapes[rest] == tensor.shape else 1
-    # A single block may match by chance: ResNet has both `bn1.weight` and `layer1.0.bn1.weight`.
+    # A single block may match by chance: ResNet has both `bn1.weight` and `layer1.0.bn1.weight`. So a prefix must have
+    # more than half as many tensors as the model.
     return {prefix: count for prefix, count in matches.items() if 2 * sizes[prefix] > len(shapes)}
 
 

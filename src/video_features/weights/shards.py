@@ -4,7 +4,7 @@
     model-00001-of-00002.safetensors
     model-00002-of-00002.safetensors
 
-The checkpoint's path is that of the index. The shards are in the same folder.
+The path of the index stands for the whole checkpoint. The shards are in the same folder.
 """
 
 from __future__ import annotations
@@ -81,8 +81,10 @@ def list_checkpoint_shards(index: Path) -> list[Path]:
 
 def is_checkpoint_complete(path: Path) -> bool:
     """Return False for an index that is invalid or has missing shards."""
+    if not is_checkpoint_index(path):
+        return True
     try:
-        return not is_checkpoint_index(path) or bool(list_checkpoint_shards(path))
+        return bool(list_checkpoint_shards(path))
     except WeightsError:
         return False
 
@@ -109,8 +111,10 @@ def describe_missing_files(repository: str, filenames: tuple[str, ...], revision
         missing = [] if index is None else [shard.name for shard in tensors_by_shard(index) if not shard.is_file()]
     except WeightsError:
         missing = []
+    if not missing:
+        return " or ".join(filenames)
     others = f" and {pluralize(len(missing) - 1, 'other shard')}" if len(missing) > 1 else ""
-    return f"{missing[0]}{others}" if missing else " or ".join(filenames)
+    return f"{missing[0]}{others}"
 
 
 def download_checkpoint(repository: str, filenames: tuple[str, ...], revision: str = "") -> Path:

@@ -70,7 +70,7 @@ class PickledObject:
 
     name: ClassVar[str]
     args: tuple[Any, ...]
-    entries: dict[Any, Any]  # of a dict subclass
+    entries: dict[Any, Any]  # the items, if the object is a dict subclass
     state: Any = None
 
     def __new__(cls, /, *args: Any, **kwargs: Any) -> PickledObject:
@@ -170,7 +170,9 @@ def to_tensor(pickled: PickledObject, read_storage: Callable[[StorageRef], torch
     elements = read_storage(storage).view(dtype)
     start = storage.offset + offset
     last = start + sum((length - 1) * stride for length, stride in zip(shape, strides, strict=True))
-    if not 0 <= start <= last < len(elements) or math.prod(shape) > max(len(elements), MAX_EXPANDED_ELEMENTS):
+    is_within_storage = 0 <= start <= last < len(elements)
+    is_too_large = math.prod(shape) > max(len(elements), MAX_EXPANDED_ELEMENTS)
+    if not is_within_storage or is_too_large:
         raise InvalidCheckpointError("damaged, a tensor does not fit its data: download or copy it again")
     return elements.as_strided(shape, strides, start)
 
@@ -234,7 +236,7 @@ def _as_plain_dict(value: Any) -> Any:
 
 
 def _is_pickled_model(value: Any) -> bool:
-    """A module without submodules, such as a loss, does not count."""
+    """Return True for a pickled `nn.Module` with submodules. A loss function, for example, has none."""
     return isinstance(value, PickledObject) and isinstance(value.state, dict) and bool(value.state.get("_modules"))
 
 
@@ -271,6 +273,7 @@ def _read_legacy(file: io.BufferedReader, path: Path) -> Any:
 
 
 def _read_zip(path: Path) -> Any:
+    """Read the format of PyTorch 1.6 and later, or a TorchScript archive."""
     with zipfile.ZipFile(path) as archive:
         (name,) = (name for name in archive.namelist() if re.fullmatch(r"[^/]*/data\.pkl", name))
         folder = zipfile.Path(archive, name.removesuffix("data.pkl"))
@@ -304,7 +307,7 @@ def _module_tensors(module: PickledObject, code: zipfile.Path, prefix: str = "")
 
 
 def _declared_tensors(module: PickledObject, code: zipfile.Path) -> list[str] | None:
-    """Return the names of parameters and buffers, as opposed to plain tensors. Old archives lack them: None."""
+    """Return the names of parameters and buffers, as opposed to plain tensors, or None for an old archive."""
     package, _, name = module.name.rpartition(".")
     source = code / f"{package.replace('.', '/')}.py"
     header = rf"^class {re.escape(name)}\(Module\):\s+__parameters__ = (.*)\s+__buffers__ = (.*)"
