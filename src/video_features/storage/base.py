@@ -91,8 +91,8 @@ class Storage(ABC):
     def publish(self, files: Mapping[str, Path], replaced: Iterable[str] = ()) -> None:
         """Remove the `replaced` files, then move finished temporary files to their names.
 
-        The last file is the commit marker: it appears only once the other files are on disk or, if it is the only
-        one, once its own data is.
+        The last file is the commit marker: it appears only once the other files are on disk. A single file
+        appears only once its own data is on disk.
         """
 
     @contextmanager

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 from .._utils.signals import set_stop_condition, wait_for_result
 
@@ -25,44 +25,61 @@ def map_concurrently(
     if max_workers == 1:
         yield from map(function, items)
         return
-    stopped = threading.Event()
-    calls: SimpleQueue[tuple[Future[T], Item] | None] = SimpleQueue()
+    pool = _DaemonThreadPool(function, max_workers)
+    max_pending = 2 * max_workers
     pending = deque[Future[T]]()
-    threads: list[threading.Thread] = []
-
-    def work() -> None:
-        set_stop_condition(stopped.is_set)
-        while not stopped.is_set():
-            call = calls.get()
-            if call is None:
-                return
-            future, item = call
-            try:
-                future.set_result(function(item))
-            except BaseException as error:
-                future.set_exception(error)
-
-    def stop() -> None:
-        stopped.set()
-        for _ in threads:
-            calls.put(None)
-
     try:
         for item in items:
-            pending.append(Future())
-            calls.put((pending[-1], item))
-            if len(threads) < max_workers:
-                # Not ThreadPoolExecutor: Python joins its threads at exit.
-                threads.append(threading.Thread(target=work, daemon=True))
-                threads[-1].start()
-            while pending and (len(pending) > 2 * max_workers or pending[0].done()):
+            pending.append(pool.submit(item))
+            while pending and (len(pending) > max_pending or pending[0].done()):
                 yield wait_for_result(pending.popleft())
         while pending:
             yield wait_for_result(pending.popleft())
     except Exception:
-        stop()
-        for thread in threads:
-            thread.join()
+        pool.stop()
+        pool.join()
         raise
     finally:
-        stop()
+        pool.stop()
+
+
+class _DaemonThreadPool(Generic[Item, T]):
+    """Calls a function in threads. Unlike with ThreadPoolExecutor, Python does not wait for the threads at exit."""
+
+    def __init__(self, function: Callable[[Item], T], max_workers: int) -> None:
+        self._function = function
+        self._max_workers = max_workers
+        self._stopped = threading.Event()
+        self._calls: SimpleQueue[tuple[Future[T], Item] | None] = SimpleQueue()  # None ends a thread
+        self._threads: list[threading.Thread] = []
+
+    def submit(self, item: Item) -> Future[T]:
+        future: Future[T] = Future()
+        self._calls.put((future, item))
+        if len(self._threads) < self._max_workers:
+            thread = threading.Thread(target=self._work, daemon=True)
+            self._threads.append(thread)
+            thread.start()
+        return future
+
+    def stop(self) -> None:
+        """Tell each thread to end after its current call."""
+        self._stopped.set()
+        for _ in self._threads:
+            self._calls.put(None)
+
+    def join(self) -> None:
+        for thread in self._threads:
+            thread.join()
+
+    def _work(self) -> None:
+        set_stop_condition(self._stopped.is_set)
+        while not self._stopped.is_set():
+            call = self._calls.get()
+            if call is None:
+                return
+            future, item = call
+            try:
+                future.set_result(self._function(item))
+            except BaseException as error:
+                future.set_exception(error)

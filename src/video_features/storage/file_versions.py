@@ -1,6 +1,6 @@
 """What `stat` can say about whether a file has changed, on any file system.
 
-Inode numbers take no part, because FUSE mounts renumber files at any time. Times may be as coarse as two seconds.
+Inode numbers are not compared, because FUSE mounts renumber files at any time. Times may be as coarse as two seconds.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from .paths.member_paths import split_member_path, stat_archive
 NTFS_TICK_NS = 100
 FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
 SECOND_NS = 1_000_000_000
-COARSE_TICK_NS = 2 * SECOND_NS  # of FAT. sshfs, HFS+ and exFAT over FUSE have whole seconds
-FRACTIONAL_TICKS_NS = (10_000_000, 1_000_000, 1_000)  # of exFAT, cloud drives and `utimes`
+COARSE_TICK_NS = 2 * SECOND_NS  # the time resolution of FAT; sshfs, HFS+ and exFAT over FUSE have whole seconds
+FRACTIONAL_TICKS_NS = (10_000_000, 1_000_000, 1_000)  # the time resolutions of exFAT, cloud drives and `utimes`
 
 
 class FileFacts(Protocol):
@@ -37,19 +37,22 @@ class _Status:
 
 
 def is_unchanged(saved: FileFacts, current: FileFacts) -> bool:
-    """Return whether a video has its recorded size and time, as far as both are known. If not, its content decides."""
+    """Return whether a video has its recorded size and time. A value that is unknown on either side is ignored.
+
+    False does not prove that the content has changed: the caller has to compare digests.
+    """
     if saved.size_bytes != current.size_bytes and None not in (saved.size_bytes, current.size_bytes):
         return False
     before, after = saved.modified_ns, current.modified_ns
     if before == after or before is None or after is None:
         return True
-    return before // NTFS_TICK_NS == after // NTFS_TICK_NS  # as precise as a copy to Windows
+    return before // NTFS_TICK_NS == after // NTFS_TICK_NS  # copying to Windows truncates the time
 
 
 def is_unchanged_at(path: str, saved: FileFacts) -> bool:
-    """Apply `is_unchanged` to the file at a path. False also if there is none, or if it cannot be looked at.
+    """Apply `is_unchanged` to the file at a path. Return False if the file is missing or inaccessible.
 
-    A member has the time of its archive, which is not opened for its size.
+    For a member of an archive, only the archive's time is compared, so the archive is not opened.
     """
     member = split_member_path(path)
     try:
@@ -76,7 +79,7 @@ def estimate_tick_ns(time_ns: int) -> int:
     return next((tick_ns for tick_ns in FRACTIONAL_TICKS_NS if time_ns % tick_ns == 0), NTFS_TICK_NS)
 
 
-# What ties a cache entry to a file's status. The ctime also reveals an edit that has restored the mtime.
+# The fields of a file's status that go into a cache key. The ctime also reveals an edit that has restored the mtime.
 get_version = attrgetter("st_size", "st_mtime_ns", "st_ctime_ns")
 
 
@@ -84,7 +87,8 @@ def is_racy(status: os.stat_result, fine_tick_ns: int = 0) -> bool:
     """Return whether a file is so new that another change could leave its times as they are, as in "racy git".
 
     Args:
-        fine_tick_ns: Applies where times have fractions. By default none, for a file that is only replaced as a whole.
+        fine_tick_ns: How long a file is racy on a file system with subsecond times. The default, 0, suits files that
+            are only replaced atomically.
     """
     if status.st_mtime_ns % SECOND_NS:
         return fine_tick_ns > 0 and time.time_ns() - status.st_ctime_ns < fine_tick_ns

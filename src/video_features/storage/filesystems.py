@@ -27,9 +27,12 @@ def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, 
         raise error(missing_extra_message(f"{display_location(url)}: a URL", "remote")) from None
     url = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), url)  # per RFC 3986; fsspec rejects HTTP://
     try:
-        options = _http_options() if is_http_url(url) else {}
-        url = re.sub(r"\s", "%20", url) if is_http_url(url) else url
-        if "::" not in url or "://" in url.partition("::")[2]:  # chained: `zip://a.mp4::s3://bucket/b.zip`
+        options = {}
+        if is_http_url(url):
+            options = _http_options()
+            url = re.sub(r"\s", "%20", url)
+        is_chained = "://" in url.partition("::")[2]  # as in `zip://a.mp4::s3://bucket/b.zip`
+        if is_chained or "::" not in url:
             opened: tuple[Any, str] = fsspec.url_to_fs(url, **options)
             return opened
         scheme = url.partition("://")[0]  # `url_to_fs` would mistake `::` in a file name for a chain

@@ -36,7 +36,10 @@ class LocalStorage(Storage):
         self._prefix = os.path.join(self._root, "")  # noqa: PTH118
 
     def _join(self, name: str) -> str:
-        """Building a Path takes longer than a system call. Windows' long paths accept only its own separator."""
+        """Return a file's path as a string, because building a Path takes longer than a system call.
+
+        Slashes are converted, because long paths on Windows accept only backslashes.
+        """
         return self._prefix + name.replace("/", os.sep)
 
     def local_path(self, name: str) -> Path:
@@ -85,7 +88,7 @@ class LocalStorage(Storage):
         status = self._stat_if_exists(folder)
         if status is None:
             return 0
-        if is_racy(status):
+        if is_racy(status):  # the time may not show the next change, so return a new number on each call
             return time.perf_counter_ns()
         return hash((status.st_mtime_ns, time.monotonic() // MAX_LISTING_AGE_SECONDS))
 
@@ -115,17 +118,19 @@ class LocalStorage(Storage):
         *others, last = files
         folder = (self._root / last).parent
         with translate_write_errors(folder):
-            # The last of several files is metadata. It needs no fsync: if it is lost, the output is recomputed.
-            for name in others or [last]:
-                fsync_path(files[name], is_folder=False if others else None)  # a shard may be a folder
             if others:
+                # The last file is metadata. It needs no fsync: if it is lost, the output is recomputed.
+                for name in others:
+                    fsync_path(files[name], is_folder=False)
                 remove_file(self._root / last)  # no commit marker while old and new files mix
+            else:
+                fsync_path(files[last])  # may be a folder, as some shards are
             for name in replaced:
                 remove_file(self._root / name)
             for name in others:
                 atomic_replace(files[name], self._root / name)
             if others:
-                # Or new metadata could survive a power failure beside the previous arrays.
+                # Without this, new metadata could survive a power failure beside the previous arrays.
                 fsync_path(folder, is_folder=True)
             atomic_replace(files[last], self._root / last)
 
@@ -174,7 +179,7 @@ def _append_lines(path: Path, lock: Path, lines: bytes) -> None:
 
 @contextmanager
 def _leaving_for_next_run() -> Iterator[None]:
-    """For cleaning up: a file that cannot be removed or set aside does no harm."""
+    """Ignore errors during cleanup: a file that cannot be removed or renamed does no harm."""
     try:
         yield
     except FileNotFoundError:

@@ -15,7 +15,7 @@ from .atomic_write import remove_temporary, temporary_path
 
 log = logging.getLogger(__name__)
 
-CLOCK_READING_SECONDS = 10  # how long one reading is used
+CLOCK_READING_SECONDS = 10  # how long a reading of the file system's clock is reused
 MAX_SAMPLED_FILES = 1000
 MOUNT_TABLE = Path("/proc/self/mounts")
 BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
@@ -24,13 +24,17 @@ UNPORTABLE_CHARACTERS = frozenset('"*:<>?\\|')  # for FAT, exFAT, NTFS and SMB
 
 
 def read_clock(folder: Path) -> float:
-    """Return the Unix time of the machine that dates the files in a folder, or ours if the folder is read-only."""
+    """Return the current Unix time according to a folder's file system, which may be on another machine.
+
+    For a read-only folder, this falls back to the local clock.
+    """
     seconds = time.monotonic()
     return seconds + _measure_clock_offset(folder, period=seconds // CLOCK_READING_SECONDS)
 
 
 @lru_cache(maxsize=16)
 def _measure_clock_offset(folder: Path, period: float) -> float:
+    """Return the file system's time minus the monotonic time. `period` only makes the cached result expire."""
     try:
         now = _create_probe(folder).st_mtime
     except OSError as error:
@@ -82,6 +86,7 @@ def get_mount_type(path: Path) -> str:
     types = {}  # by mount point
     for line in table.rstrip("\n").split("\n"):
         source, escaped_folder, mount_type, *_ = line.split(" ")
+        # The table has octal escapes, such as `\040` for a space.
         folder = re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), escaped_folder)
         types[folder] = source if mount_type == "fuse" else mount_type.removeprefix("fuse.")
     real = Path(os.path.realpath(path))

@@ -32,7 +32,7 @@ MTIME_KEYS = ("LastModified", "last_modified", "mtime", "updated", "modified", "
 
 
 class ObjectStorage(Storage):
-    """The files under a URL. With `cache_listings`, each folder is listed once, and `size` is answered from that."""
+    """The files under a URL. With `cache_listings`, each folder is listed once, and `size` uses the listing."""
 
     concurrency = OBJECT_STORAGE_CONCURRENCY
 
@@ -71,15 +71,9 @@ class ObjectStorage(Storage):
         return {path.removeprefix(f"{self._base}/"): entry for path, entry in entries if path != address}
 
     def size(self, name: str) -> int | None:
-        folder, file = posixpath.split(name)
         if self.has_fast_size:
-            with self._listing_locks[folder]:  # concurrent lookups share one listing
-                if folder not in self._sizes:
-                    entries = self._list(folder, self._fs.ls).items()
-                    self._sizes[folder] = {
-                        posixpath.basename(name): _size(entry) for name, entry in entries if not _is_folder(entry)
-                    }
-            return self._sizes[folder].get(file)
+            folder, file = posixpath.split(name)
+            return self._list_sizes(folder).get(file)
         with self._translate_errors(name), suppress(FileNotFoundError):
             if not hasattr(self._fs, "call_s3"):
                 return int(self._fs.size(self._address(name)))
@@ -87,6 +81,16 @@ class ObjectStorage(Storage):
             bucket, _, key = self._address(name).partition("/")
             return int(self._fs.call_s3("head_object", Bucket=bucket, Key=key, **self._fs.req_kw)["ContentLength"])
         return None
+
+    def _list_sizes(self, folder: str) -> dict[str, int]:
+        """Return {file name: size in bytes}, listing the folder on first use."""
+        with self._listing_locks[folder]:  # concurrent lookups share one listing
+            if folder not in self._sizes:
+                entries = self._list(folder, self._fs.ls).items()
+                self._sizes[folder] = {
+                    posixpath.basename(name): _size(entry) for name, entry in entries if not _is_folder(entry)
+                }
+        return self._sizes[folder]
 
     def _update_listing(self, name: str, size: int | None) -> None:
         """Update the cached listing after writing a file or, with a size of None, removing it."""
@@ -105,7 +109,7 @@ class ObjectStorage(Storage):
 
     @cached_property
     def _small_file_options(self) -> dict[str, int]:
-        """Newer versions of s3fs first request a file's size, to fetch it in parallel parts."""
+        """Options that save a request: newer versions of s3fs ask for a file's size, to fetch it in parallel parts."""
         if hasattr(self._fs, "call_s3") and "max_concurrency" in inspect.signature(self._fs._cat_file).parameters:
             return {"max_concurrency": 1}
         return {}
@@ -184,7 +188,7 @@ class ObjectStorage(Storage):
             self.remove(unsupported)
 
     def _remove_if_match(self, etags: Mapping[str, str | None]) -> list[str]:
-        """Remove the files that still have these ETags. Return those for which the backend has no such request."""
+        """Remove the files that still have these ETags. Return the names that cannot be removed conditionally."""
         if not hasattr(self._fs, "call_s3") or not all(etags.values()):
             return list(etags)
         from botocore.exceptions import ParamValidationError
@@ -200,13 +204,17 @@ class ObjectStorage(Storage):
             log.debug("%s has no conditional deletes: %s", display_location(self.root), error)
             return list(etags)
         codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
-        for name in etags:
+        self._update_after_removal(etags, codes)
+        return [name for name, code in codes.items() if code == "NotImplemented"]
+
+    def _update_after_removal(self, names: Iterable[str], error_codes: Mapping[str, str]) -> None:
+        """Update the cached listings after a bulk delete, and log the files that S3 did not remove."""
+        for name in names:
             self._fs.invalidate_cache(self._address(name))
-            if name in codes:
-                log.debug("%s was not removed: %s", display_location(self.location(name)), codes[name])
+            if name in error_codes:
+                log.debug("%s was not removed: %s", display_location(self.location(name)), error_codes[name])
             else:
                 self._update_listing(name, None)
-        return [name for name, code in codes.items() if code == "NotImplemented"]
 
     @contextmanager
     def _translate_errors(self, name: str, verb: str = "read", cls: type[OutputError] = OutputError) -> Iterator[None]:

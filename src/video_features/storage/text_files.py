@@ -10,7 +10,7 @@ from typing import TextIO
 from ..errors import MissingInputError, SettingsError
 from .paths.locations import NOT_UTF8, why_not_a_file
 
-# UTF-32 comes first, because its byte order mark starts with that of UTF-16.
+# UTF-32 comes first, because its byte order mark starts with the UTF-16 mark.
 BOM_ENCODINGS = {
     codecs.BOM_UTF32_LE: "utf-32",
     codecs.BOM_UTF32_BE: "utf-32",

@@ -57,7 +57,7 @@ class LazyInputs:
     """Inputs that are listed once, and only if a destination exists.
 
     Attributes:
-        may_include: A cheap test that saves the listing by returning False.
+        may_include: A cheap test of a location. If it returns False, the inputs need not be listed.
     """
 
     list_paths: Callable[[], Iterable[PathLike]]
@@ -74,7 +74,10 @@ class LazyInputs:
         return _identify(self._by_identity[identity]) == identity  # the inode of a deleted input may have been reused
 
     def _includes_by_name(self, path: Path) -> bool:
-        """FUSE mounts renumber inodes, and give each spelling of a name its own."""
+        """Compare a path with the inputs by name.
+
+        Inode numbers are not enough: FUSE mounts renumber files, and give each spelling of a name its own number.
+        """
         spellings = StoredSpellings()
         target = os.path.realpath(path)
         namesakes = self._by_name.get(fold_name(Path(target).name), ())
@@ -136,7 +139,7 @@ class WriteGuard:
 
     @contextmanager
     def write(self, destination: PathLike) -> Iterator[Path]:
-        """Check a destination, yield a temporary path, and move that into place if the block succeeds."""
+        """Check a destination, yield a temporary path, and rename the file into place if the block succeeds."""
         self.check(destination)
         folder, name = split_location(parse_location(destination))
         with open_storage(folder).atomic_write(name) as temporary:
@@ -170,7 +173,7 @@ class WriteGuard:
 
 @dataclass(frozen=True)
 class WrittenFile:
-    """A line of a `Journal`: the name of a file, and what it was like when we wrote it."""
+    """A line of a `Journal`: the name of a file, and its size, time and digest when it was written."""
 
     file: str
     size_bytes: int = 0
@@ -178,11 +181,15 @@ class WrittenFile:
     sha256: str = ""
 
     def matches(self, path: Path) -> bool:
-        """Return whether this is the file at `path`. Copying a folder changes the times, so then the digest decides."""
+        """Return whether the file at `path` is unchanged since it was written.
+
+        If only the time differs, as it does after copying the folder, the digests are compared.
+        """
         try:
             status = path.lstat()
-            is_same_size = status.st_size == self.size_bytes and not path.is_symlink()
-            return is_same_size and (status.st_mtime_ns == self.modified_ns or hash_files([path]) == self.sha256)
+            if status.st_size != self.size_bytes or path.is_symlink():
+                return False
+            return status.st_mtime_ns == self.modified_ns or hash_files([path]) == self.sha256
         except OSError:
             return False
 
@@ -206,7 +213,7 @@ class Journal(Generic[Entry]):
         versions = defaultdict(list)
         with suppress(FileNotFoundError), self.path.open("rb") as file:
             for line in file:
-                with suppress(ValueError, TypeError):  # unfinished
+                with suppress(ValueError, TypeError):  # a line that a crash left unfinished
                     entry = self.entry_type(**json.loads(line))
                     versions[entry.file].append(entry)
         return dict(versions)
@@ -252,13 +259,13 @@ class GuardedFolder:
                 self._written = self._journal.read()
 
     def check(self, *names: str) -> None:
-        """Raise OutputError if one of these files exists, and is an input or not ours."""
+        """Raise OutputError if one of these files exists, and is an input or was not written by the command."""
         for name in names:
             self._guard.check_replaceable(self.storage.location(name), self._command, partial(self._is_ours, name))
 
     @contextmanager
     def write(self, name: str) -> Iterator[Path]:
-        """Check a file, yield a temporary path, and move that into place if the block succeeds."""
+        """Check a file, yield a temporary path, and rename the file into place if the block succeeds."""
         self.check(name)
         with self.storage.atomic_write(name) as temporary:
             yield temporary
@@ -282,7 +289,7 @@ class GuardedFolder:
                 remove_file(path)
 
     def _is_ours(self, name: str) -> bool:
-        """Return whether the command wrote a file: by the journal if that lists it, and otherwise by its content."""
+        """Return whether the command wrote a file. A file that is not in the journal is judged by its content."""
         path = self.storage.local_path(name)
         if path is not None:
             if name in self._written:
@@ -331,7 +338,7 @@ def _exists(location: Location) -> bool:
 
 
 def _identify(location: Location) -> Hashable:
-    """Return a value that is equal for all names of a file: links, and other letter cases where those are the same."""
+    """Return a key that is equal for all names of a file, such as links to it, or None if the file is inaccessible."""
     if isinstance(location, Path):
         location = os.path.realpath(location)
     elif is_remote(location):

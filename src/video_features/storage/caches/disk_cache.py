@@ -94,19 +94,7 @@ def disk_cached(
                 return json.loads(compute(arguments))
             if key not in in_memory:
                 path = cache_folder() / "facts" / f"{function.__name__.strip('_')}-{short_hash(key)}.json"
-                text = read_cache_entry(path, key)
-                handler = _miss_handler.get()
-                if text is None and handler is not None:
-                    _miss_handler.set(None)
-                    handler()
-                    text = read_cache_entry(path, key)
-                if text is None:
-                    text = compute(arguments)
-                    log.debug("Cache miss: computed %s", path)
-                    write_cache_entry(path, key, text)
-                else:
-                    log.debug("Cache hit: %s", path)
-                in_memory[key] = text
+                in_memory[key] = _read_or_compute(path, key, functools.partial(compute, arguments))
             return json.loads(in_memory[key])  # a fresh copy, because the caller may modify it
 
         def compute(arguments: tuple[Any, ...]) -> str:
@@ -121,6 +109,23 @@ def disk_cached(
         return cached  # type: ignore[return-value]  # the same signature
 
     return decorate
+
+
+def _read_or_compute(path: Path, key: str, compute: Callable[[], str]) -> str:
+    """Return a cache entry. On a miss, let the `on_cache_miss` handler fill it, or else compute and store it."""
+    text = read_cache_entry(path, key)
+    handler = _miss_handler.get()
+    if text is None and handler is not None:
+        _miss_handler.set(None)
+        handler()
+        text = read_cache_entry(path, key)
+    if text is None:
+        text = compute()
+        log.debug("Cache miss: computed %s", path)
+        write_cache_entry(path, key, text)
+    else:
+        log.debug("Cache hit: %s", path)
+    return text
 
 
 def _cache_key(function: Callable[..., Any], arguments: tuple[Any, ...], libraries: tuple[str, ...]) -> str | None:
@@ -170,7 +175,7 @@ def code_files(module: str) -> list[Path]:
 
 
 def code_digest(module: str) -> str:
-    """Return a digest of `code_files`. This package is read once, whichever of its modules ask."""
+    """Return a digest of `code_files`. All modules of this package share one cached digest."""
     is_in_this_package = module.partition(".")[0] == __name__.partition(".")[0]
     return _code_digest(__name__ if is_in_this_package else module)
 

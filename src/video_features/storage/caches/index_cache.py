@@ -52,11 +52,15 @@ class IndexCache:
         return None
 
     def get_many(self, chunks: Sequence[tuple[str, int]]) -> list[bytes | None]:
-        """Return the content of each (key, number), with few queries. Those that yield None may still be in `get`."""
+        """Return the content of each (key, number), or None, with few queries.
+
+        Only the main database is searched, so `get` may still find a missing chunk in the temporary database.
+        """
         contents: list[bytes | None] = []
         for start in range(0, len(chunks), CHUNKS_PER_QUERY):
             batch = chunks[start : start + CHUNKS_PER_QUERY]
             found = {}  # by position in the batch
+            # SQLite names the columns of VALUES itself: column1 is the position, column2 the key, column3 the number.
             wanted = ",".join(f"({position},?,?)" for position in range(len(batch)))
             query = f"SELECT column1, content FROM (VALUES {wanted}) CROSS JOIN pieces"
             query += " ON key = column2 AND number = column3"
@@ -75,7 +79,7 @@ class IndexCache:
         self.put_many([(key, number, content)])
 
     def put_many(self, chunks: Sequence[tuple[str, int, bytes]]) -> None:
-        """Store each (key, number, content) in one transaction, which costs about as much as that of a single one."""
+        """Store each (key, number, content) in one transaction, which costs about as much as storing one chunk."""
         for db in self._databases:
             try:
                 with self._lock, db:
@@ -113,7 +117,7 @@ def _open_cache_file(path: Path) -> sqlite3.Connection:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(0o600)  # other users of a shared cache may have no access to the features
     for other in path.parent.glob("*.sqlite"):
-        with log_and_ignore(OSError, log, "Not evicting %s", other):  # another user's, or just removed
+        with log_and_ignore(OSError, log, "Not evicting %s", other):  # another user's file, or just removed
             if time.time() - other.stat().st_mtime > MAX_IDLE_SECONDS:
                 other.unlink()
     try:

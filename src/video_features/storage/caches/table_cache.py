@@ -25,12 +25,12 @@ log = logging.getLogger(__name__)
 
 Row = TypeVar("Row", bound=NamedTuple)
 ROWS_PER_BATCH = 10_000  # bounds the memory for JSON
-MAX_FILES = 32  # then they are merged
+MAX_FILES = 32  # a table with this many files is merged into one file
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # caches that were not used for this long are deleted
 
 
 class TableCache(Generic[Row]):
-    """Rows of JSON values by their first field, an integer. A later row replaces one with the same key.
+    """Rows of JSON values, keyed by their first field, an integer. A new row replaces a row with the same key.
 
     Args:
         folder: Shared by related tables. Its siblings are deleted when they have been idle for long.
@@ -43,8 +43,8 @@ class TableCache(Generic[Row]):
         self._row_type = row_type
         self._rows: dict[int, Row] = {}
         self._unsaved: dict[int, Row] = {}
-        self._files = set[Path]()  # that were read or written
-        self._num_saved = 0  # rows in these files, also replaced and evicted ones
+        self._files = set[Path]()  # the files that this object has read or written
+        self._num_saved = 0  # rows in these files, including replaced and evicted rows
         self._has_read = False
 
     def __len__(self) -> int:
@@ -73,14 +73,15 @@ class TableCache(Generic[Row]):
                 rows = []
             self._files.add(path)
             self._num_saved += len(rows)
-            for row in rows if self._unsaved else ():
-                if self._unsaved.get(row[0]) == row:
-                    self._unsaved.pop(row[0], None)
+            if self._unsaved:
+                for row in rows:
+                    if self._unsaved.get(row[0]) == row:  # another process has saved the same row
+                        self._unsaved.pop(row[0], None)
             self._rows.update({row[0]: row for row in rows})
         self._has_read = True
 
     def save(self) -> None:
-        """Write the new rows. The others are written again only if most saved rows are obsolete, or scattered."""
+        """Write the new rows. Rewrite the whole table if most saved rows are obsolete, or it has too many files."""
         is_obsolete = self._num_saved > 2 * len(self._rows)
         if not self._unsaved and not is_obsolete:
             return
@@ -131,7 +132,7 @@ class TableCache(Generic[Row]):
 
 
 def _encode_column(values: Sequence[Any]) -> str:
-    """Strings that repeat are stored once. That also makes them one object when they are read."""
+    """Encode a column as JSON. Repeated strings are stored once, which also saves memory when they are read."""
     if all(isinstance(value, str) for value in values):
         codes = {value: code for code, value in enumerate(dict.fromkeys(values))}
         if len(codes) < len(values):

@@ -85,11 +85,10 @@ def call_with_retries(
             now = time.monotonic()
             retry_after = error.retry_after
             # How long the host has kept sending Retry-After, to any request of this process, counts toward `max_wait`.
-            since = now if retry_after is None else _refused_since.setdefault(host, now)
-            if now - since > 2 * MAX_RETRY_WAIT_SECONDS:  # the host may have recovered while we were idle
-                since = _refused_since[host] = now
-            pause = pauses[min(attempts, len(pauses)) - 1]
-            if retry_after is not None and max(waited, now - since) + max(retry_after, pause) <= max_wait:
+            refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
+            spent_seconds = max(waited, refused_seconds)
+            pause = pauses[min(attempts, len(pauses)) - 1]  # the last pause repeats
+            if retry_after is not None and spent_seconds + max(retry_after, pause) <= max_wait:
                 pause = max(retry_after, pause)
                 if error.status == HTTPStatus.TOO_MANY_REQUESTS:
                     _rate_limited_until[host] = now + retry_after
@@ -103,6 +102,15 @@ def call_with_retries(
             _refused_since.pop(host, None)
             return result
     raise AssertionError("unreachable")
+
+
+def _record_refusal(host: str, now: float) -> float:
+    """Note that a host has sent Retry-After, and return for how many seconds it has been refusing requests."""
+    since = _refused_since.setdefault(host, now)
+    if now - since > 2 * MAX_RETRY_WAIT_SECONDS:  # the host may have recovered while this process was idle
+        _refused_since[host] = now
+        return 0.0
+    return now - since
 
 
 def url_host(url: str) -> str:

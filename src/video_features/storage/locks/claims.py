@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
 RELEASE_SECONDS = 10.0
-MAX_TAKEOVERS = 3  # of one claim, which is still there after each
+MAX_TAKEOVERS = 3  # failed attempts to take over the same claim, before that is an error
 LEASE_NAME = re.compile(r"[\w-]+\.lease")
 
 
@@ -52,8 +52,8 @@ class ClaimManager:
         self._lease: Lease | None = None  # started with the first claim
         self._held = set[Path]()
         self._ownerless_since: dict[Path, float] = {}
-        self._heartbeats: dict[str, tuple[int, float]] = {}  # by lease name: the latest, and when we first saw it
-        self._takeovers = Counter[tuple[Path, str | None]]()  # the failed ones, by claim file and lease name
+        self._heartbeats: dict[str, tuple[int, float]] = {}  # by lease name: (latest heartbeat, time first seen)
+        self._takeovers = Counter[tuple[Path, str | None]]()  # failed takeovers, by claim file and lease name
         self._holders: dict[str, str | None] = {}  # lease names by claim file name, as last read, oldest first
         self._num_polls = 0
 
@@ -72,7 +72,7 @@ class ClaimManager:
         return any(map(os.path.lexists, self.list_claim_files(sidecars)))
 
     def poll(self) -> set[Path]:
-        """Return the claim files whose processes seem alive. The others are worth an attempt to `claim`.
+        """Return the claim files whose processes seem alive. For any other output, `claim` may succeed.
 
         A waiting process calls this regularly, so its cost does not grow with the claims: it lists the folder, reads
         the new claims and one known claim, and checks one lease.
@@ -82,21 +82,30 @@ class ClaimManager:
                 names = {path.name for path in self._folder.iterdir()}
             except FileNotFoundError:
                 return set()
-            # Leaving out the oldest gets it read again, in case it has changed hands.
-            known = list(self._holders.items())[1:]
-            self._holders = {name: lease for name, lease in known if lease and name in names}
-            for name in names - self._holders.keys():
-                if name.endswith(".claim") and self._folder / name not in self._held:
-                    self._holders[name] = _read_claim(self._folder / name)
-            leases = sorted(names.intersection(self._holders.values()))
-            self._num_polls += 1
-            if leases:
-                lease = leases[self._num_polls % len(leases)]
-                if self._has_expired(lease):
-                    names.remove(lease)
-                    with log_and_ignore(OSError, log, "Cannot remove %s", lease):  # `claim` reports it
-                        self._remove_lease(lease)
-        return self._held | {self._folder / name for name, lease in self._holders.items() if lease in names}
+            self._update_holders(names)
+            live_leases = self._check_next_lease(names)
+        return self._held | {self._folder / name for name, lease in self._holders.items() if lease in live_leases}
+
+    def _update_holders(self, names: set[str]) -> None:
+        """Given the file names in the claims folder, forget the released claims and read the new claims."""
+        # The oldest entry is dropped so that it is read again, in case another process has taken over that claim.
+        known = list(self._holders.items())[1:]
+        self._holders = {name: lease for name, lease in known if lease and name in names}
+        for name in names - self._holders.keys():
+            if name.endswith(".claim") and self._folder / name not in self._held:
+                self._holders[name] = _read_claim(self._folder / name)
+
+    def _check_next_lease(self, names: set[str]) -> set[str]:
+        """Check one holder's lease per call, in turn, and remove it if it has expired. Return the remaining leases."""
+        leases = names.intersection(self._holders.values())
+        self._num_polls += 1
+        if leases:
+            lease = sorted(leases)[self._num_polls % len(leases)]
+            if self._has_expired(lease):
+                leases.remove(lease)
+                with log_and_ignore(OSError, log, "Cannot remove %s", lease):  # `claim` reports the error
+                    self._remove_lease(lease)
+        return leases
 
     def list_claim_files(self, sidecars: Iterable[Path]) -> list[Path]:
         return [self._folder / _get_claim_name(self._root, sidecar) for sidecar in sidecars]
@@ -112,11 +121,12 @@ class ClaimManager:
     def _claim(self, sidecars: list[Path]) -> Claim | None:
         if self._lease is not None and not self._lease.is_held():
             self.close()
-        self._lease = self._lease or self._start_lease()
+        if self._lease is None:
+            self._lease = self._start_lease()
         claim = Claim(self._lease, self._held)
         try:
             for sidecar, path in zip(sidecars, self.list_claim_files(sidecars), strict=True):
-                if not self._create(path, self._lease) and not self._take_over(path, self._lease, sidecar):
+                if not self._acquire(path, self._lease, sidecar):
                     return None
                 self._ownerless_since.pop(path, None)
                 claim.add(path)
@@ -129,7 +139,7 @@ class ClaimManager:
         """Remove the leases of killed processes, and start this process's heartbeat."""
         self._folder.mkdir(parents=True, exist_ok=True)
         for name in {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}:
-            with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):  # it may hold no video of ours
+            with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):  # it may never block this run
                 if self._has_expired(name):
                     self._remove_lease(name)
         lease = Lease(self._folder / f"{uuid.uuid4().hex}.lease", self._lease_seconds)
@@ -140,6 +150,12 @@ class ClaimManager:
             raise
         return lease
 
+    def _acquire(self, path: Path, lease: Lease, sidecar: Path) -> bool:
+        """Create a claim file, or take it over from a dead process. Return whether this process now holds it."""
+        if self._create(path, lease):
+            return True
+        return self._take_over(path, lease, sidecar)
+
     def _take_over(self, path: Path, lease: Lease, sidecar: Path) -> bool:
         """Take over a claim if its process has died, and remove the partial files that it left."""
         owner = _read_claim(path)
@@ -147,7 +163,7 @@ class ClaimManager:
             return False
         # Without this guard, a second process could remove the claim that the first has just put in its place.
         guard = path.with_name(f"{path.name}~")
-        if not self._create(guard, lease) and not self._take_over(guard, lease, guard):
+        if not self._acquire(guard, lease, guard):
             return False
         try:
             if _read_claim(path) == owner:
@@ -197,7 +213,8 @@ class ClaimManager:
 
     def _is_abandoned(self, path: Path, owner: str | None) -> bool:
         """Return whether the process that created a claim file has died. `owner` is the file's content."""
-        if not owner:  # it is being created or removed. If that lasts, its process was killed, or our view is stale
+        if not owner:
+            # The file is being created or removed. If it stays empty, its process was killed, or a cache is stale.
             since = self._ownerless_since.setdefault(path, time.monotonic())
             return time.monotonic() - since >= self._lease_seconds
         self._ownerless_since.pop(path, None)
@@ -218,7 +235,7 @@ class ClaimManager:
                 ),
                 hints=["give all processes the same value"],
             )
-        # A heartbeat with a date in the future expires too, once we have seen it stand still.
+        # A heartbeat with a date in the future expires too, once it has stayed the same for long enough.
         heartbeat_ns, seen_at = self._heartbeats.get(name, (None, 0.0))
         if heartbeat_ns != holder.heartbeat_ns:
             self._heartbeats[name] = holder.heartbeat_ns, time.monotonic()
@@ -294,7 +311,10 @@ def _read_claim(path: Path) -> str | None:
 
 
 def _release_file(path: Path) -> None:
-    """Windows refuses while other processes read the file. They do so briefly and often, so retry at a fixed pace."""
+    """Remove a claim file or its link target.
+
+    Windows refuses while other processes read the file. They read it briefly and often, so retry at a fixed interval.
+    """
     deadline = time.monotonic() + RELEASE_SECONDS
     with log_and_ignore(OSError, log, "Leaving %s to expire with this process", path):
         while True:

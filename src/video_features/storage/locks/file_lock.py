@@ -1,6 +1,6 @@
 """Inter-process locks on single files. They use the system's locks, which are cheap, or else claims.
 
-A system lock outlives a crashed NFS client, and a suspended process keeps its own, so no wait for one is unlimited.
+A system lock outlives a crashed NFS client, and a suspended process keeps its locks, so every wait has a time limit.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
         holder = read_lease(lease_path)
         if holder is not None and holder.is_alive:
             alive_at_seconds = wait.seconds
-        if wait.seconds - alive_at_seconds > (UNKNOWN_HOLDER_SECONDS if holder is None else LEASE_SECONDS):
+        max_silent_seconds = UNKNOWN_HOLDER_SECONDS if holder is None else LEASE_SECONDS
+        if wait.seconds - alive_at_seconds > max_silent_seconds:
             cause = f"locked by {holder or 'another process'}; end that process, or remove the file if it has crashed"
             raise OSError(errno.EDEADLK, cause, str(lock.path))
         wait.pause(lock.path, holder)
@@ -81,6 +82,8 @@ def brief_lock(path: Path) -> Iterator[None]:
 
 
 class _Lock:
+    """A system lock on a file, which falls back to a claim if the file system does not support locks."""
+
     def __init__(self, path: Path) -> None:
         self.path = path
         self._resources = ExitStack()
@@ -106,7 +109,7 @@ class _Lock:
         return claim is not None
 
     def _unlock(self, descriptor: int) -> None:
-        """Closing the file would not release the lock while a process that was forked meanwhile still has it open."""
+        """Unlock explicitly: closing the file is not enough while a forked child still has it open."""
         with log_and_ignore(OSError, log, "Cannot unlock %s before closing it", self.path):
             unlock_descriptor(descriptor)
 

@@ -1,7 +1,8 @@
 """Leases: files that name a process, and whose modification time shows that it is still alive.
 
-They have the format of filelock's `SoftFileLease`, which releases up to 0.3 use, so that those can share a folder with
-this one. That class itself needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE mounts lack.
+They have the format of filelock's `SoftFileLease`, which releases up to 0.3 use, so that old and new releases can
+share a folder. `SoftFileLease` itself needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE mounts
+lack.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ REMINDER_SECONDS = 60.0
 
 
 class Lease:
-    """This process's lease, which a thread renews until `release`. Others remove it after `seconds` of silence."""
+    """This process's lease, which a thread renews until `release`. It expires after `seconds` without renewal."""
 
     def __init__(self, path: Path, seconds: float) -> None:
         self.path = path
@@ -71,7 +72,10 @@ class Lease:
             self._renew()
 
     def _renew(self) -> None:
-        """A write is dated by the server, whereas `utime` sends the client's time over sshfs and SMB."""
+        """Update the lease's modification time by writing to the file.
+
+        A write gets the server's time, whereas `utime` sends the client's time over sshfs and SMB.
+        """
         try:
             with self.path.open("r+b") as file:
                 file.write(HEADER)
@@ -83,7 +87,7 @@ class Lease:
 
 @dataclass(frozen=True)
 class LeaseHolder:
-    """The process that a lease names. Times are those of the file system."""
+    """The process that a lease names. Times come from the file system's clock."""
 
     host: str
     process: int
@@ -105,7 +109,7 @@ class LeaseHolder:
 
 
 def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
-    """Return None if the lease is gone. One that is damaged, or not written yet, lasts `default_seconds`."""
+    """Return a lease's holder, or None if the file is gone. A damaged or empty lease lasts `default_seconds`."""
     try:
         with path.open("rb") as file:  # unlike `stat`, opening bypasses the attribute cache of NFS
             lines = os.fsdecode(file.read()).splitlines()
@@ -120,7 +124,8 @@ def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
         host, pid, seconds = fields["host"], int(fields["pid"]), float(fields["duration"])
     except (KeyError, ValueError):
         return LeaseHolder("an unknown host", 0, default_seconds, heartbeat_ns, silent_seconds)
-    has_exited = fields.get("namespace") in (None, _get_pid_namespace()) and is_process_dead(host, pid)
+    is_pid_visible = fields.get("namespace") in (None, _get_pid_namespace())
+    has_exited = is_pid_visible and is_process_dead(host, pid)
     return LeaseHolder(host, pid, seconds, heartbeat_ns, silent_seconds, has_exited)
 
 
@@ -131,7 +136,7 @@ def is_removed(error: OSError) -> bool:
 
 
 class Wait:
-    """Paces the attempts to get what another process holds, and the messages about that."""
+    """Backs off between attempts to get a lock or a claim, and regularly logs that this process is waiting."""
 
     def __init__(self, max_pause_seconds: float, *, quiet_seconds: float = 0.0) -> None:
         self._max_pause_seconds = max_pause_seconds
@@ -151,7 +156,7 @@ class Wait:
 
 
 def _get_pid_namespace() -> str:
-    """Containers may share a host name, although they cannot see each other's processes."""
+    """Return the PID namespace. Containers may share a host name, although they cannot see each other's processes."""
     return Path(os.path.realpath("/proc/self/ns/pid")).name if sys.platform == "linux" else ""
 
 

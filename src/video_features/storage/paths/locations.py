@@ -102,10 +102,10 @@ def absolute_path(path: str | os.PathLike[str]) -> Path:
 
 
 def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()) -> str:
-    """Return the absolute path that metadata records for a local video. A link keeps its own path.
+    """Return the absolute path that metadata records for a local video. A symlink to a video keeps its own name.
 
-    Links on the way to the video's folder are resolved, so that all ways to a folder give the same paths. If the video
-    is below one of the input `folders`, that applies only on the way to this folder.
+    Symlinks among the parent folders are resolved, so that every path to a folder gives the same addresses. If the
+    video is below one of the input `folders`, symlinks below that input folder are not resolved.
     """
     path = Path(path)
     if path.name in ("", ".."):
@@ -151,7 +151,7 @@ def why_not_a_file(path: Path) -> str:
 
 
 def describe_special_file(mode: int) -> str:
-    """Return a description such as "a named pipe" if `st_mode` is that of a special file, or else ""."""
+    """Return a description such as "a named pipe" if `st_mode` indicates a special file, or else ""."""
     return next((kind for is_kind, kind in SPECIAL_FILES.items() if is_kind(mode)), "")
 
 
@@ -183,9 +183,11 @@ def relative_parent(root: Location, location: str) -> str | None:
         return path.relative_to(root).parent.as_posix() if path.is_relative_to(root) else None
     name = _without_query(location)
     prefix = f"{_without_query(root)}/"
+    if not name.startswith(prefix):
+        return None
     folder = PurePosixPath(*(part for part in name.removeprefix(prefix).split("/")[:-1] if part))
     is_unsafe = Path(folder).anchor or ".." in Path(folder).parts
-    return folder.as_posix() if name.startswith(prefix) and not is_unsafe else None
+    return None if is_unsafe else folder.as_posix()
 
 
 def _without_query(url: str) -> str:

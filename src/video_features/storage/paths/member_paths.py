@@ -1,6 +1,6 @@
 """Paths that lead into an archive, such as `shard.tar/clips/a.mp4` or `https://host/shard.tar/a.mp4?signature`.
 
-A local archive that was split into numbered parts has the path of the first: `videos.tar.gz.00/clips/a.mp4`.
+A local archive that was split into numbered parts has the path of its first part: `videos.tar.gz.00/clips/a.mp4`.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ TAR_MEMBER = re.compile(rf"(?i)\.{TAR_EXTENSION}[/\\]")
 # The counters of `split` and of 7-Zip, as in `videos-00`, `videos.zip.001` and `videos_partaa`
 PART_NAME = re.compile(r"[._-](?:part)?(\d+|[a-z]{2,3})$")
 FIRST_COUNTER = r"(?:part)?(?:0*[01]|aaa?)(?=[/\\]|$)"
-FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")  # also without a separator, which has to be joined first
-ARCHIVE_END = re.compile(rf"[._-](?:(?<=\.){ARCHIVE_EXTENSION}|{FIRST_COUNTER})")  # a common start is found faster
+FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")  # also matches without a separator; users must join such parts
+# Both alternatives start with the same character class, which makes the search faster.
+ARCHIVE_END = re.compile(rf"[._-](?:(?<=\.){ARCHIVE_EXTENSION}|{FIRST_COUNTER})")
 
 HEADER_BYTES = 512
 ZSTANDARD_SIGNATURE = rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18"  # pzstd starts with a skippable frame
@@ -63,7 +64,10 @@ def has_archive_suffix(path: str) -> bool:
 
 
 def split_member_path(location: str) -> MemberPath | None:
-    """Return the archive in a path, which need not exist. A path without an archive's name costs no system call."""
+    """Split a path into an archive and a member's name, or return None if it does not lead into an archive.
+
+    The archive need not exist. A path in which no name looks like an archive costs no system call.
+    """
     if not ARCHIVE_END.search(location):
         return None
     if is_remote(location):
@@ -77,7 +81,7 @@ def split_member_path(location: str) -> MemberPath | None:
 
 
 def is_archive(location: str) -> bool:
-    """Return whether a path is that of an archive which can be read without unpacking."""
+    """Return whether a path names an archive that can be read without unpacking."""
     member = split_member_path(location)
     return member is not None and not member.name
 
@@ -142,7 +146,7 @@ def find_archive_format(head: bytes) -> tuple[str, str] | None:
 
 
 def suggest_unpacking(path: str) -> str:
-    name = os.path.basename(path).lower()  # noqa: PTH119  # also of a URL
+    name = os.path.basename(path).lower()  # noqa: PTH119  # the path may be a URL
     if FIRST_PART_END.search(name) and not name.endswith((".001", ".z01")):  # 7-Zip joins its own volumes
         prefix = escape_unprintable(shell_quote(FIRST_PART_END.sub("", path)))
         return f"join the parts with `cat {prefix}* > joined`, and unpack that"
@@ -159,12 +163,13 @@ def _may_be_archive(path: str) -> bool:
         return not os.path.isdir(path)  # noqa: PTH112  # a folder may be named `a.zip`
     try:
         return _starts_archive(os.path.abspath(path))  # noqa: PTH100
-    except (OSError, ValueError):  # which is not cached: the file may still arrive
+    except (OSError, ValueError):  # errors are not cached: the file may still arrive
         return False
 
 
-@lru_cache(MAX_KEPT_PATHS)  # many folders have such names, and each of their videos would cost another `stat`
+@lru_cache(MAX_KEPT_PATHS)  # without it, each video in a folder such as `day_01` would cost another `stat`
 def _starts_archive(path: str) -> bool:
+    """Return whether a path that ends with a counter, such as `videos.00`, is the first part of a split archive."""
     if not stat.S_ISREG(os.stat(path).st_mode):  # noqa: PTH116
         return False
     if path.endswith("1") and Path(f"{path[:-1]}0").exists():

@@ -16,13 +16,16 @@ def fold_name(name: str) -> str:
 
 
 class StoredSpellings:
-    """Looks up how paths are spelled on disk. That lists each folder once, so ask only where two spellings compete."""
+    """Looks up how paths are spelled on disk. This lists every parent folder, so use it only for ambiguous names."""
 
     def __init__(self) -> None:
         self._listings: dict[Path, dict[str, list[str]]] = {}
 
     def get(self, path: str) -> str:
-        """Return `/disk/Trip/a.mp4` for `/disk/trip/a.mp4` if that opens it. Other absolute paths stay as they are."""
+        """Return an absolute path as it is spelled on disk, such as `/disk/Trip/a.mp4` for `/disk/trip/a.mp4`.
+
+        A path that does not exist is returned unchanged.
+        """
         if not os.path.lexists(path):
             return path
         anchor, *names = Path(path).parts
