@@ -23,6 +23,10 @@ EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
 TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
 
 
+def _is_file_name(name: str) -> bool:
+    return bool(name) and name not in (".", "..") and set(name).isdisjoint("/\\\0")
+
+
 @dataclass(frozen=True)
 class Video:
     """A video, or a segment of a video, to extract features from.
@@ -47,22 +51,28 @@ class Video:
     def __post_init__(self) -> None:
         is_plain = self.start_seconds is None and self.end_seconds is None and self.id is None
         if is_plain and (isinstance(self.source, Path) or (isinstance(self.source, str) and self.source.strip())):
-            return  # nothing to check, and there may be millions
+            return  # nothing to check, and there may be millions of videos
+        self._normalize_source()
+        self._normalize_time_range()
+        if self.id is not None and not _is_file_name(self.id):
+            raise SettingsError(f"{self.location}: the id is part of file names and cannot be {self.id!r}")
+
+    def _normalize_source(self) -> None:
         object.__setattr__(self, "source", as_source(self.source))
         if not isinstance(self.source, (str, os.PathLike, np.ndarray, MemoryVideo)):
             raise SettingsError(f"expected {EXPECTED_SOURCE}, found {short_repr(self.source)}")
         if isinstance(self.source, str) and not self.source.strip():
             raise SettingsError(EMPTY_PATH_MESSAGE)
+
+    def _normalize_time_range(self) -> None:
         try:
-            _ = self.segment
+            make_segment(self.start_seconds, self.end_seconds)  # raises if the range is invalid
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", self.shown, error)) from None
         for name in ("start_seconds", "end_seconds"):
             seconds = getattr(self, name)
             if seconds is not None and not isinstance(seconds, (int, float)):
                 object.__setattr__(self, name, float(seconds))  # JSON cannot hold fractions or NumPy scalars
-        if self.id is not None and (not self.id or self.id in (".", "..") or set(self.id) & set("/\\\0")):
-            raise SettingsError(f"{self.location}: the id is part of file names and cannot be {self.id!r}")
 
     @property
     def is_in_memory(self) -> bool:
@@ -104,7 +114,11 @@ class Video:
 
     def named(self, stem: str) -> str:
         """Return the output name, given the file's stem."""
-        return self.id or (f"{stem}_{self._interval.replace('-', '_')}" if self.is_part else stem)
+        if self.id:
+            return self.id
+        if self.is_part:
+            return f"{stem}_{self._interval.replace('-', '_')}"
+        return stem
 
     def key(self) -> tuple[str, float | None, float | None, str | None]:
         """Return (absolute path, start_seconds, end_seconds, id), which is independent of the working directory."""

@@ -4,5 +4,6 @@
     archive.py                       lists an archive once, and finds a video by its name
     packed_video.py                  gives access to a video's bytes, in place or in a temporary copy
 
-`identify` attaches a `PackedVideo` to a member's identity, through which `open_source` and `Fingerprint` read it.
+`identify` resolves a member's path to an `ArchiveMember`, whose `PackedVideo` gives `open_source` and `Fingerprint`
+access to the bytes.
 """

@@ -38,10 +38,10 @@ from .tar import TarReader
 log = logging.getLogger(__name__)
 
 LISTING_VERSION = 2
-MAX_SNIFFED_BYTES = 4 << 20  # of a compressed stream, which cannot go back; enough to reach a GIF's second frame
+MAX_SNIFFED_BYTES = 4 << 20  # buffered to classify a member of a compressed stream; reaches a GIF's second frame
 MAX_LINK_DEPTH = 40  # as on Linux
 FIELD_NAME = re.compile(r"(\.[a-z][a-z0-9_-]*)+")  # `.video` in `KEY.video.mp4`, unlike the rest of `ID_60.0_210.0`
-SAMPLE_SUFFIXES = (".json", ".txt", ".cls")  # of a WebDataset sample's labels
+SAMPLE_SUFFIXES = (".json", ".txt", ".cls")  # the label files of a WebDataset sample
 # Listings stay in memory, because a shuffled table visits all shards of a dataset in turn. A member takes about 500 B.
 MAX_KEPT_ARCHIVES = 2048
 MAX_KEPT_MEMBERS = 1_000_000
@@ -51,7 +51,7 @@ class Archive:
     """One version of an archive. Its methods raise OSError or MediaError if the file cannot be read.
 
     Attributes:
-        is_sequential: Whether reaching a member means decompressing those before it.
+        is_sequential: Whether reaching a member means decompressing all members before it.
         has_rows: See `ArchiveReader`.
         damage: Once the archive is listed, why members may be missing, or "".
     """
@@ -64,7 +64,7 @@ class Archive:
         self.has_rows = reader.has_rows
         self._has_samples = isinstance(reader, TarReader)
         self.damage = ""
-        self._members: list[Member] = []  # so far
+        self._members: list[Member] = []  # the members that have been listed so far
         self._by_name: dict[str, Member] = {}
         self._is_complete = False
         self._scanner: Iterator[Member] | None = None
@@ -88,9 +88,11 @@ class Archive:
 
     def iter_members(self) -> Iterator[Member]:
         """Yield the members in their stored order. A video can be read without rewinding right after it is yielded."""
-        has_videos = False  # without them, the audio files or frames are read in a second pass
+        has_videos = False
         for index in count():
-            with self._lock, nullcontext() if has_videos else self.file.cache_responses():
+            # Cache responses until a video appears: without videos, audio files or frames are read in a second pass.
+            caching = nullcontext() if has_videos else self.file.cache_responses()
+            with self._lock, caching:
                 while index >= len(self._members) and not self._is_complete:
                     self._advance()
             if index >= len(self._members):
@@ -99,7 +101,7 @@ class Archive:
             yield self._members[index]
 
     def list_members(self) -> list[Member]:
-        """Return all members. Only now is it known which of them a later version has replaced."""
+        """Return all members. Unlike in `iter_members`, members that a later version replaces are always marked."""
         with self._lock:
             if not self.is_listed:
                 with self.file.cache_responses():
@@ -115,7 +117,11 @@ class Archive:
 
     @cached_property
     def frame_folders(self) -> dict[str, list[Member]]:
-        """The members of each folder that has images, unless the damage may have taken some of them."""
+        """The members of each folder that has images.
+
+        In a damaged archive, folders that may be incomplete are left out. That is the last folder if the folders are
+        stored one after another, and otherwise every folder.
+        """
         folders = defaultdict[str, list[Member]](list)
         visited: list[str] = []
         for member in self.list_members():
@@ -131,7 +137,7 @@ class Archive:
         return {folder: folders[folder] for folder in visited}
 
     def has(self, name: str) -> bool:
-        """Return whether a name is that of a member, of a folder of frames, or of a series in one."""
+        """Return whether a name refers to a member, a folder of frames, or a series of frames."""
         return self.get_member(name) is not None or _get_frame_folder(name) in self.frame_folders
 
     def has_only_frames(self, folder: str) -> bool:
@@ -149,29 +155,40 @@ class Archive:
                 raise MediaError(f"{location}: an empty file")
             return PackedVideo(self.file, name, [member], is_sequential=self.is_sequential, has_key=self._has_key(name))
         if self.damage and not (name and self.has(name)):
-            may_be_part = not self.file.parts and "part" in Path(location).name
-            hints = ["if it is one part of a split archive, join all parts with `cat`"] if may_be_part else []
-            if self.file.parts:
-                hints.append(f"is the part after {Path(self.file.parts[-1].path).name} missing?")
-            raise MediaError(f"{location}: the archive is {self.damage}", hints=hints)
+            raise self._explain_damage(location)
         if not name:
             name = self._find_only_frame_folder(location)
         if not self.has(name):
             raise MediaError(f"{location}: no such file in the archive")
+        return self._find_frames(name, location)
+
+    def _explain_damage(self, location: str) -> MediaError:
+        hints = []
+        if self.file.parts:
+            hints.append(f"is the part after {Path(self.file.parts[-1].path).name} missing?")
+        elif "part" in Path(location).name:
+            hints.append("if it is one part of a split archive, join all parts with `cat`")
+        return MediaError(f"{location}: the archive is {self.damage}", hints=hints)
+
+    def _find_frames(self, name: str, location: str) -> PackedVideo:
+        """Return the images of a folder or a series as one video."""
         members = {Path(member.name): member for member in self.frame_folders[_get_frame_folder(name)]}
         images = list_images(Path(name), location, {path: member.size for path, member in members.items()})
         frames = [members[path] for path in images.paths]
         return PackedVideo(self.file, name, frames, is_frames=True, is_sequential=self.is_sequential)
 
     def _has_key(self, name: str) -> bool:
-        """Return True for `KEY.video.mp4`, unless the dots are part of an ID, or the key belongs to `KEY.mp4`."""
+        """Return whether a member is named like a field of a WebDataset sample, such as `KEY.video.mp4`.
+
+        It is not if the dots are part of an ID, or if another video, `KEY.mp4`, already uses the key.
+        """
         folder, stem = posixpath.split(posixpath.splitext(name)[0])
         key, dot, _ = stem.partition(".")
         if not (self._has_samples and key and dot):
             return False
         sample = posixpath.join(folder, key)
         is_sample = FIELD_NAME.fullmatch(stem.removeprefix(key)) is not None
-        if not is_sample and not self.is_sequential:  # where looking costs no further pass
+        if not is_sample and not self.is_sequential:  # in a sequential archive, the lookup would take another pass
             is_sample = any(self.get_member(sample + suffix) for suffix in SAMPLE_SUFFIXES)
         return is_sample and sample not in self._video_stems
 
@@ -226,6 +243,7 @@ class Archive:
         self._scanner = None
 
     def _scan(self) -> Iterator[Member]:
+        """Read the members from the file, give them unique names, and resolve hard links."""
         occurrences = Counter[str]()
         latest: dict[str, Member] = {}  # by stored name
         with self.file.open() as file, translate_damage():
@@ -248,7 +266,10 @@ class Archive:
                 yield member
 
     def _inspect(self, member: Member, reader: ArchiveReader) -> Member:
-        """Add a member's kind and, where reaching it again is costly, the digests that recognize it after a move."""
+        """Return the member with its kind.
+
+        In a sequential archive, where reaching a member again is costly, video and audio are also hashed now.
+        """
         name = posixpath.basename(member.name)
         kind = member.kind or classify_file(name)
         if member.link is not None or member.problem:
@@ -260,7 +281,7 @@ class Archive:
             open_member = files[0].open
         elif self.is_sequential:
             open_member = partial(_read_start, reader, member)
-        elif is_remote(self.file.location):  # as in object storage, names decide
+        elif is_remote(self.file.location):  # classify by name alone, which saves a request per member
             return member._replace(kind=kind)
         # A damaged member fails when it is read.
         with log_and_ignore(DamagedArchiveError, log, "Judging %s by its name", name), translate_damage():
@@ -269,7 +290,11 @@ class Archive:
 
     @cached_property
     def _cache_key(self) -> str:
-        """The costly listing of a sequential archive is found after a move. Its samples include the final checksum."""
+        """The key of the cached listing.
+
+        For a local sequential archive, the key omits the path, so that the costly listing survives a move. That is safe
+        because the sampled bytes include the archive's final checksum.
+        """
         file = self.file
         key: list[object] = [LISTING_VERSION, file.size_bytes, file.modified_ns, hash_samples([file])]
         if not self.is_sequential or is_remote(file.location):
@@ -327,7 +352,7 @@ def _follow_link(link: Member, target: Member | None) -> Member:
 
 
 def _resolve_symlinks(members: list[Member]) -> list[Member]:
-    """Follow the links to files. A scan reaches a linked folder by its own path, so that link hides nothing."""
+    """Replace symlinks to files by their targets. Links to folders are ignored: a scan reaches the folder itself."""
     by_name = {member.name: member for member in members}
     folders = {
         str(folder) for name in set(map(posixpath.dirname, by_name)) for folder in PurePosixPath(name, "_").parents
@@ -354,16 +379,21 @@ def open_archive(location: str) -> Archive:
     kept = _get_kept_archives(os.getpid())
     archive = kept.get(file)
     if archive is None:
-        num_members = 0
-        for age, older in enumerate(reversed(list(kept.values()))):
-            if num_members > MAX_KEPT_MEMBERS or age >= MAX_KEPT_ARCHIVES:
-                kept.pop(older.file, None)
-            num_members += older.num_listed
+        _evict_oldest(kept)
         archive = kept.setdefault(file, Archive(file))
     return archive
 
 
+def _evict_oldest(kept: dict[ArchiveFile, Archive]) -> None:
+    """Drop the oldest archives beyond the limits on archives and members in memory."""
+    num_members = 0
+    for age, archive in enumerate(reversed(list(kept.values()))):
+        if num_members > MAX_KEPT_MEMBERS or age >= MAX_KEPT_ARCHIVES:
+            kept.pop(archive.file, None)
+        num_members += archive.num_listed
+
+
 @cache
 def _get_kept_archives(pid: int) -> dict[ArchiveFile, Archive]:
-    """A forked process must not continue its parent's scan."""
+    """Return the archives that this process keeps in memory. A forked process must not continue its parent's scan."""
     return {}

@@ -34,15 +34,15 @@ from .zip import LOCAL_SIGNATURE, ZipReader
 
 log = logging.getLogger(__name__)
 
-READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": ZipReader}  # other suffixes are tar's
+READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": ZipReader}  # any other suffix means tar
 JOINED_BUFFER_BYTES = 128 << 10  # each read opens a part
 MIN_REQUEST_BYTES = 2048  # the headers of a tar member
 MAX_READ_AHEAD_BYTES = 8 << 20
-READ_AHEAD_SHARE = 8  # an eighth of what has been read in sequence, which bounds the waste
+READ_AHEAD_SHARE = 8  # read ahead by an eighth of what has been read in sequence, which bounds the waste
 # Beyond this many members below this size, such as frames, a request for each tar header would take too long.
 MAX_SMALL_SKIPS = 1000
 SMALL_SKIP_BYTES = 128 << 10
-CACHE_DISK_SHARE = 4  # a quarter of the free space, as members and other jobs need room too
+CACHE_DISK_SHARE = 4  # cached responses may take a quarter of the free space, as members and other jobs need room too
 
 
 class Part(NamedTuple):
@@ -52,6 +52,8 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True)
 class ArchiveFile:
+    """The bytes of one version of an archive, which is a local file, a series of parts, or a URL."""
+
     location: str  # an absolute path, or a URL
     size_bytes: int
     modified_ns: int | None = None
@@ -75,12 +77,12 @@ class ArchiveFile:
 
     @property
     def is_read_by_requests(self) -> bool:
-        """Whether it is remote, and a member costs only its own bytes."""
+        """Whether the archive is remote and not downloaded, so that each member is fetched by range requests."""
         return is_remote(self.location) and not _connect(self.location, self.size_bytes, os.getpid()).is_downloaded
 
     @contextmanager
     def cache_responses(self) -> Iterator[None]:
-        """Keep what a remote archive transfers meanwhile, so that reading it again costs no request."""
+        """Within the block, cache a remote archive's responses, so that reading them again costs no request."""
         if not is_remote(self.location):
             yield
             return
@@ -99,10 +101,10 @@ class ArchiveFile:
         return READERS.get(suffix, TarReader)(file, is_remote=is_remote(self.location))
 
     def open_range(self, start: int, size: int) -> IO[bytes]:
-        """The result may be left to the garbage collector."""
+        """Open a byte range of the archive. The returned file need not be closed explicitly."""
         if is_remote(self.location):
             connection = _connect(self.location, self.size_bytes, os.getpid())
-            return io.BufferedReader(_RemoteSlice(connection, start, size), buffer_size=1)  # the connection has one
+            return io.BufferedReader(_RemoteSlice(connection, start, size), buffer_size=1)  # the connection buffers
         if self.parts:
             return io.BufferedReader(_JoinedSlice(self.parts, start, size), JOINED_BUFFER_BYTES)
         return open_local_range(self.location, start, size)
@@ -168,7 +170,7 @@ class _ResponseCache:
 
 
 class _Connection:
-    """An open URL that all its members share, with its read-ahead or, without range requests, its download."""
+    """An open remote archive, which all its members share. It reads ahead, and may cache the responses."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -190,13 +192,16 @@ class _Connection:
         return not self.uses_ranges or self._cache.size > self.size // 2
 
     def read(self, offset: int, count: int) -> bytes:
-        """Return up to `count` bytes."""
+        """Return up to `count` bytes from the latest response, from the cache, or from a new request."""
         if not 0 <= offset - self._block_start < len(self._block):
             cached = self._cache.find_next(offset)
             if cached is not None and cached.start <= offset:
                 return self._cache.read(cached, offset, count)
-            start, size = (0, self.size) if self.size <= BLOCK_BYTES else (offset, self._plan_request(offset, count))
-            if cached is not None:
+            if self.size <= BLOCK_BYTES:  # a small file is fetched whole
+                start, size = 0, self.size
+            else:
+                start, size = offset, self._plan_request(offset, count)
+            if cached is not None:  # stop where the next cached range begins
                 size = min(size, cached.start - start)
             self.file.seek(start)
             self._block, self._block_start = self.file.read(size), start
@@ -206,10 +211,11 @@ class _Connection:
         return self._block[first : first + count]
 
     def _plan_request(self, offset: int, count: int) -> int:
-        """Return how many bytes to request."""
+        """Return how many bytes to request. The read-ahead grows for as long as the file is read in sequence."""
         skipped = offset - self._block_start - len(self._block)
         self._num_small_skips = self._num_small_skips + 1 if 0 <= skipped <= SMALL_SKIP_BYTES else 0
-        if not 0 <= skipped <= MIN_REQUEST_BYTES and self._num_small_skips <= MAX_SMALL_SKIPS:
+        is_in_sequence = 0 <= skipped <= MIN_REQUEST_BYTES or self._num_small_skips > MAX_SMALL_SKIPS
+        if not is_in_sequence:
             self._sequence_start = offset
         read_ahead = min((offset - self._sequence_start) // READ_AHEAD_SHARE, MAX_READ_AHEAD_BYTES)
         return max(count, read_ahead, MIN_REQUEST_BYTES)
@@ -217,7 +223,7 @@ class _Connection:
 
 @lru_cache(2)
 def _connect(url: str, size: int | None, pid: int) -> _Connection:
-    """Another size, or a forked process, needs a new connection."""
+    """Return a cached connection. `size` and `pid` make a changed file, or a forked process, get a new connection."""
     return _Connection(url)
 
 
@@ -233,6 +239,6 @@ class _RemoteSlice(FileSlice):
                 raise OSError(errno.EIO, describe_url_error(error, connection.url)) from None
         if not block:
             _connect.cache_clear()
-            connection.close()  # raises KeyboardInterrupt if that has ended the read
+            connection.close()  # raises KeyboardInterrupt if an interrupt ended the read
             raise OSError(errno.EIO, "the server sent less than the declared size")
         return block

@@ -18,7 +18,7 @@ BROKEN_LINK = "a link whose target is not in the archive"
 
 
 class DamagedArchiveError(MediaError):
-    """The content of an archive cannot be read beyond this point, however often that is tried."""
+    """An archive cannot be read beyond some point, and retrying will not help."""
 
 
 class Member(NamedTuple):
@@ -26,17 +26,18 @@ class Member(NamedTuple):
 
     Attributes:
         position: The offset of its bytes, in the decompressed stream if there is one, or the number of its row.
-        is_in_place: Whether these bytes are in the archive's file as they are.
-        encoding: What else its reader needs to decode them.
+        is_in_place: Whether the member is read directly from the archive's file, without a temporary copy.
+        encoding: What the format's reader needs to decode the bytes, such as a ZIP member's compression method.
         target: For a row without bytes, the path or URL of its video.
-        sample_digest: Like `sha256`, taken while a sequential archive is listed. See `Fingerprint`.
+        sample_digest: See `Fingerprint`. Both digests are computed while a sequential archive is listed.
         kind: None until `Archive` has classified it, unless the format declares it.
         crc: The CRC-32 of its content, if the format has one.
         link: For a link that is not resolved, the path of its target, from the top of the archive.
-        problem: What it is, if it cannot be read, such as "a sparse file".
+        problem: Why the member cannot be read, such as "a sparse file".
         replaces: The name of an earlier member, of which it is a new version.
-        alias: The name that legacy outputs have recorded, if that was another one.
-        is_optional: Whether only its path or a pattern selects it, like an earlier version or a further column.
+        alias: The name that legacy outputs have recorded, if it differs from `name`.
+        is_optional: Whether a scan skips the member unless a path or a pattern selects it. This applies to replaced
+            versions of a file, and to the additional video columns of a table.
     """
 
     name: str
@@ -60,8 +61,8 @@ class ArchiveReader(ABC):
     """Reads a seekable file, which the caller closes. Damage may raise any error: see `translate_damage`.
 
     Attributes:
-        is_sequential: Whether reaching a member means decompressing those before it.
-        has_rows: Whether the members are the rows of a table, whose names mean nothing to a scan, and may repeat.
+        is_sequential: Whether reaching a member means decompressing all members before it.
+        has_rows: Whether the members are the rows of a table. Their names may repeat, and a scan does not filter them.
     """
 
     is_sequential = False
@@ -72,7 +73,7 @@ class ArchiveReader(ABC):
         self._is_remote = is_remote
 
     def may_have_videos(self) -> bool:
-        """Return False if a header rules them out."""
+        """Return False if the archive's header shows that it has no videos."""
         return True
 
     @abstractmethod
@@ -81,7 +82,7 @@ class ArchiveReader(ABC):
 
     @abstractmethod
     def open(self, member: Member) -> IO[bytes]:
-        """Open a member. The one that was just yielded, or a later one, takes no rewinding."""
+        """Open a member. No rewinding is needed for the member that was just yielded, or for a later member."""
 
 
 def make_symlink(name: str, target: str) -> Member:
@@ -98,7 +99,10 @@ def check_limits(*, count: int = 0, size: int = 0) -> None:
 
 @contextmanager
 def translate_damage() -> Iterator[None]:
-    """Convert the errors of parsers and decompressors. Those of a disk or a network are no damage."""
+    """Convert the errors of parsers and decompressors to DamagedArchiveError.
+
+    I/O errors propagate unchanged, because they do not mean that the archive is corrupt.
+    """
     try:
         yield
     except (VideoFeaturesError, MemoryError, FileNotFoundError):

@@ -1,8 +1,8 @@
 """`PackedVideo`: the bytes of a video in an archive, which are read in place or from a temporary copy.
 
-Only the command decompresses, in the order of the archive. A worker gets a link to the copy along with its task:
+Only the main process decompresses, in the order of the archive. A worker gets a link to the copy along with its task:
 
-    archive ──► the command's two latest copies ──► `hand_over` ──► the worker decodes ──► `release`
+    archive ──► the main process's two latest copies ──► `hand_over` ──► the worker decodes ──► `release`
 
 A process without that link, such as a worker on another machine, decompresses the member by itself.
 """
@@ -40,7 +40,7 @@ APPENDED_DELAY_NS = 1_001  # more than the tolerance of `is_unchanged`, and unli
 
 
 class _Copy:
-    """A temporary file with some members, in their stored order. It has a random name, never that of a member."""
+    """A temporary file with some members, in their stored order. Its name is random, never a member's name."""
 
     def __init__(self, path: str, *, is_owner: bool) -> None:
         self.path = path
@@ -89,7 +89,7 @@ class MemberFile:
 
 
 class SubfileUrl(str):
-    """FFmpeg's name for a range of a local file, which it reads as fast as any file. It keeps a copy alive."""
+    """FFmpeg's URL for a byte range of a local file. `file` keeps a temporary copy from being deleted."""
 
     file: MemberFile
 
@@ -117,7 +117,11 @@ class PackedVideo:
         return sum(member.size for member in self.members)
 
     def get_modified_ns(self, archive_modified_ns: int) -> int:
-        """An appended version counts as newer than its archive, or outputs of the first would pass for its own."""
+        """Return the video's modification time, given the archive's time.
+
+        A member that replaces an earlier member of the same name gets a slightly later time. Otherwise the outputs of
+        the earlier member would seem up to date.
+        """
         is_appended = any(member.replaces for member in self.members)
         return archive_modified_ns + APPENDED_DELAY_NS if is_appended else archive_modified_ns
 
@@ -125,11 +129,11 @@ class PackedVideo:
         """Return the members, which are first decompressed if need be. Raises OSError or DamagedArchiveError.
 
         Args:
-            reader: One that has just reached the video.
+            reader: A reader that is positioned at this video, which avoids rewinding the archive.
         """
         if all(member.is_in_place for member in self.members):
             return [MemberFile(self.archive, member, member.position) for member in self.members]
-        by_position = {member.position: member for member in self.members}  # links share theirs
+        by_position = {member.position: member for member in self.members}  # a link has its target's position
         stored = [by_position[position] for position in sorted(by_position)]
         if self._link is not None and Path(self._link).exists():
             copy = _Copy(self._link, is_owner=False)
@@ -185,7 +189,7 @@ class _Unpacker:
 
     def __init__(self) -> None:
         self._folder = create_temporary_folder(self)
-        self._copies: dict[tuple[ArchiveFile, tuple[int, ...]], _Copy] = {}  # by their positions
+        self._copies: dict[tuple[ArchiveFile, tuple[int, ...]], _Copy] = {}  # by archive and member positions
         self._readers: dict[ArchiveFile, ArchiveReader] = {}  # at most one
         self._lock = threading.Lock()
 
@@ -199,7 +203,7 @@ class _Unpacker:
             if reader is None:
                 reader = self._readers.pop(archive, None) or archive.create_reader(archive.open())
                 copy = self._write(reader, members)
-                self._readers = {archive: reader} if reader.is_sequential else {}  # not after an error
+                self._readers = {archive: reader} if reader.is_sequential else {}  # an error above discards the reader
             else:
                 copy = self._write(reader, members)
             self._copies[key] = copy
@@ -226,5 +230,5 @@ class _Unpacker:
 
 @cache
 def _get_unpacker(pid: int) -> _Unpacker:
-    """A forked process must not share a position in a file, or a lock, with its parent."""
+    """Return this process's unpacker. A forked process must not share a file position or a lock with its parent."""
     return _Unpacker()

@@ -22,7 +22,7 @@ from ..file_kinds import VIDEO_SIGNATURE, FileKind, classify_file
 from .base import ArchiveReader, DamagedArchiveError, Member, check_limits
 
 BUFFER_BYTES = 1 << 20  # without a buffer, pyarrow loads an entire row group
-SNIFFED_ROWS = 8  # in which a column's first value is looked for
+SNIFFED_ROWS = 8  # how many rows are searched for a column's first value
 MEDIA_KINDS: tuple[FileKind, ...] = ("video", "audio")
 COLUMN_KINDS: tuple[FileKind, ...] = (*MEDIA_KINDS, "image")
 ID_COLUMNS = ("key", "__key__", "video_id", "id")
@@ -32,7 +32,7 @@ IMAGE_SIGNATURES = (b"\x89PNG", b"\xff\xd8\xff")
 
 
 def list_file_columns(schema: Any) -> list[str]:
-    """Return the binary columns, and those of `{bytes, path}`, in which `datasets` stores files of all kinds."""
+    """Return the binary columns, and the `{bytes, path}` columns in which `datasets` stores files of all kinds."""
     import pyarrow as pa
 
     names = []
@@ -53,7 +53,10 @@ def list_declared_columns(schema: Any, kind: FileKind) -> list[str]:
 
 
 def find_media_columns(table: Any) -> dict[str, FileKind]:
-    """Return the columns of videos, audio and images, with the main one first."""
+    """Return the columns of videos, audio and images. The first column is the main column.
+
+    Columns that are declared as video or audio come first. The rest follow by kind: videos, audio, images.
+    """
     schema = table.schema_arrow
     declared: dict[str, FileKind] = {}
     for kind in COLUMN_KINDS:
@@ -67,7 +70,7 @@ def find_media_columns(table: Any) -> dict[str, FileKind]:
 
 
 def _sniff_column(table: Any, name: str) -> FileKind:
-    """A column may be named after a suffix, as in video2dataset. Otherwise its first value decides."""
+    """Guess a column's kind from its name, if that is a suffix as in video2dataset, or else from its first value."""
     kind = classify_file(f"a.{name}")
     if kind != "other":
         return kind
@@ -95,7 +98,7 @@ def _to_file_name(value: object) -> str:
 
 
 class ParquetReader(ArchiveReader):
-    """A member's position counts the cells, column after column."""
+    """Reads a table's cells as members. A member's position is `column_number * num_rows + row`."""
 
     is_sequential = True
     has_rows = True
@@ -104,9 +107,9 @@ class ParquetReader(ArchiveReader):
         super().__init__(file, is_remote=is_remote)
         self._column = ""
         self._row = -1
-        self._cell = _Cell()  # of that column and row
+        self._cell = _Cell()  # the cell at `_column` and `_row`
         self._group_end = 0
-        self._batches: Iterator[Any] = iter(())  # the following rows of its group
+        self._batches: Iterator[Any] = iter(())  # the following rows of the current row group
 
     @cached_property
     def _table(self) -> Any:
@@ -118,7 +121,7 @@ class ParquetReader(ArchiveReader):
 
     @cached_property
     def _columns(self) -> dict[str, FileKind]:
-        """The main column, others of its kind, and any with videos."""
+        """The columns to read: the main column, the other columns of the same kind, and all video columns."""
         columns = find_media_columns(self._table)
         main_kind = next(iter(columns.values()), None)
         return {name: kind for name, kind in columns.items() if kind in (main_kind, "video")}
@@ -128,7 +131,7 @@ class ParquetReader(ArchiveReader):
         return self._table.metadata.num_rows
 
     def may_have_videos(self) -> bool:
-        """Images that are not numbered as frames may be thumbnails, or a dataset of photos."""
+        """Return whether the table has media. Images count only with frame numbers, as they may be unrelated photos."""
         if "image" in self._columns.values():
             return not set(FRAME_COLUMNS).isdisjoint(self._table.schema_arrow.names)
         return bool(self._columns)
@@ -145,32 +148,40 @@ class ParquetReader(ArchiveReader):
         is_binary = not self._table.schema_arrow.field(column).type.num_fields
         suffix = column.rpartition(".")[2] if classify_file(f"a.{column}") in MEDIA_KINDS else "mp4"
         folder = "" if is_main else f"{_to_file_name(column)}/"
-        for row, video_id in enumerate(self._read_first_of(ID_COLUMNS if is_binary else ())):
+        video_ids = self._read_first_of(ID_COLUMNS) if is_binary else [None] * self._num_rows
+        for row, video_id in enumerate(video_ids):
             content, path = self._read_cell(column, row)
-            name = PureWindowsPath(path.partition("?")[0]).name.strip(".") or f"{row:06d}"
+            if video_id is not None:
+                name = _to_file_name(video_id)
+            else:  # PureWindowsPath splits at both kinds of slashes
+                name = PureWindowsPath(path.partition("?")[0]).name.strip(".") or f"{row:06d}"
             if is_binary:
-                name = f"{name if video_id is None else _to_file_name(video_id)}.{suffix}"
+                name += f".{suffix}"
             target = path if path and not content else None
             yield Member(folder + name, len(content), row, target=target, is_optional=not is_main)
 
     def _iter_frames(self, column: str) -> Iterator[Member]:
         """Each episode is a folder. Its images are in the order of their frame numbers, or else of their rows."""
         episodes = self._read_first_of(EPISODE_COLUMNS)
-        numbers = self._read_first_of(FRAME_COLUMNS)
-        order = list(range(self._num_rows))
-        if all(isinstance(number, (int, float)) for number in numbers):
-            if len(set(zip(episodes, numbers, strict=True))) < len(numbers):
-                raise DamagedArchiveError("not one video: its frame numbers repeat, so it needs a column episode_index")
-            order.sort(key=lambda row: numbers[row])
-        ranks = {row: rank for rank, row in enumerate(order)}
+        ranks = self._rank_frames(episodes)
         for row, episode in enumerate(episodes):
             words = []
             if episode is not None:
                 words.append(f"episode_{episode:06d}" if isinstance(episode, int) else str(episode))
             if len(self._columns) > 1:
                 words.append(column)
-            name = f"{_to_file_name('_'.join(words))}/{ranks[row]:06d}.png"  # Pillow goes by the content
+            name = f"{_to_file_name('_'.join(words))}/{ranks[row]:06d}.png"  # Pillow ignores the suffix
             yield Member(name, len(self._read_cell(column, row).content), row)
+
+    def _rank_frames(self, episodes: Sequence[Any]) -> dict[int, int]:
+        """Return {row: its rank by frame number}. Without frame numbers, the rows keep their order."""
+        numbers = self._read_first_of(FRAME_COLUMNS)
+        order = list(range(self._num_rows))
+        if all(isinstance(number, (int, float)) for number in numbers):
+            if len(set(zip(episodes, numbers, strict=True))) < len(numbers):
+                raise DamagedArchiveError("not one video: its frame numbers repeat, so it needs a column episode_index")
+            order.sort(key=lambda row: numbers[row])
+        return {row: rank for rank, row in enumerate(order)}
 
     def _read_first_of(self, columns: Sequence[str]) -> list[Any]:
         """Return the values of the first of these columns that exists, or else None for each row."""

@@ -16,9 +16,11 @@ from ...storage.paths.member_paths import ZSTANDARD_SIGNATURE, normalize_member_
 from .base import ArchiveReader, FileSlice, Member, check_limits, make_symlink
 
 COMPRESSION_MODULES = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]1AY": "bz2", rb"\xfd7zXZ\0": "lzma"}
-MAX_HEADER_BYTES = 16 << 20  # of a long name or of attributes, which tarfile reads into memory
+MAX_HEADER_BYTES = 16 << 20  # limits long names and attributes, which tarfile reads into memory
 MAX_PADDING_BYTES = 16 << 20  # usually 10 KiB
-MAX_DOWNLOADED_BYTES = 64 << 20  # FFmpeg would request parts of a member twice, but may need little of a large one
+# A remote member up to this size is downloaded, because FFmpeg would request parts of it twice. A larger member is read
+# in place, because FFmpeg may need only a little of it.
+MAX_DOWNLOADED_BYTES = 64 << 20
 HEADER_SIGNATURE = b"ustar"
 
 
@@ -72,7 +74,7 @@ def _open_zstandard(file: IO[bytes]) -> IO[bytes]:
 
 
 class _StrictHeader(tarfile.TarInfo):
-    """By itself, tarfile takes a missing or invalid header for the end of the archive."""
+    """Raises an error for a missing or invalid header, which tarfile would take for the end of the archive."""
 
     @classmethod
     def fromtarfile(cls, archive: tarfile.TarFile) -> Any:

@@ -19,9 +19,10 @@ LOCAL_HEADER = struct.Struct("<4s2xHH4xIIIHH")
 LOCAL_SIGNATURE = b"PK\x03\x04"
 ZIP64_END = struct.Struct("<4s28xQ58x")  # the last bytes of a large archive: a signature and the number of members
 ZIP64_SIZES = struct.Struct("<4xQQ")
+ZIP64_SIZES_HEADER = b"\x01\x00\x10\x00"  # the ID and the length of the extra field that holds both sizes
 SIZE_IS_IN_ZIP64 = 0xFFFFFFFF
 IS_ENCRYPTED, HAS_SIZES_AFTER_DATA, IS_UTF8 = 0x1, 0x8, 0x800
-MAX_DESCRIPTOR_BYTES = 24  # of the sizes after the data
+MAX_DESCRIPTOR_BYTES = 24  # a descriptor holds the CRC and the sizes, if they come after a member's data
 END_RECORD = struct.Struct("<4sH16x")  # without a comment, the last bytes: a signature and the number of this volume
 VOLUME_IS_IN_ZIP64 = 0xFFFF
 MAX_LINK_BYTES = 4096
@@ -31,14 +32,7 @@ METHOD_NAMES = {9: "Deflate64", 93: "Zstandard", 95: "xz", 98: "PPMd"}
 class ZipReader(ArchiveReader):
     def iter_members(self) -> Iterator[Member]:
         size = self._file.seek(0, io.SEEK_END)
-        if size >= END_RECORD.size:
-            signature, volume = END_RECORD.unpack(self._read(size - END_RECORD.size, END_RECORD.size))
-            if signature == b"PK\x05\x06" and 0 < volume < VOLUME_IS_IN_ZIP64:
-                raise DamagedArchiveError("split into volumes (.z01 and so on), so it has to be unpacked with `7z x`")
-        if size >= ZIP64_END.size:  # before zipfile loads the entire directory
-            signature, num_members = ZIP64_END.unpack(self._read(size - ZIP64_END.size, ZIP64_END.size))
-            if signature == b"PK\x06\x06":
-                check_limits(count=num_members)
+        self._check_end_records(size)
         try:
             with zipfile.ZipFile(self._file) as archive:
                 entries = iter(sorted(archive.infolist(), key=lambda entry: entry.header_offset))
@@ -51,8 +45,23 @@ class ZipReader(ArchiveReader):
             if not entry.is_dir():
                 yield self._to_member(entry)
 
+    def _check_end_records(self, size: int) -> None:
+        """Raise DamagedArchiveError if the last bytes declare several volumes, or too many members."""
+        if size >= END_RECORD.size:
+            signature, volume = END_RECORD.unpack(self._read(size - END_RECORD.size, END_RECORD.size))
+            if signature == b"PK\x05\x06" and 0 < volume < VOLUME_IS_IN_ZIP64:
+                raise DamagedArchiveError("split into volumes (.z01 and so on), so it has to be unpacked with `7z x`")
+        if size >= ZIP64_END.size:  # before zipfile loads the entire directory
+            signature, num_members = ZIP64_END.unpack(self._read(size - ZIP64_END.size, ZIP64_END.size))
+            if signature == b"PK\x06\x06":
+                check_limits(count=num_members)
+
     def _to_member(self, entry: zipfile.ZipInfo) -> Member:
-        """A remote member is downloaded once, for its CRC and for the decoder. Only then is its header requested."""
+        """Convert an entry of the ZIP directory.
+
+        A remote member is not read in place, so that one download serves both the CRC check and the decoder. Its
+        position is the offset of its header, which saves a request per member while listing.
+        """
         name = _decode_name(entry)
         member = Member(
             name,
@@ -63,7 +72,7 @@ class ZipReader(ArchiveReader):
             crc=entry.CRC,
             alias=None if name == entry.filename else normalize_member_name(entry.filename),
         )
-        if stat.S_ISLNK(entry.external_attr >> 16):
+        if stat.S_ISLNK(entry.external_attr >> 16):  # the upper half is the Unix mode
             return make_symlink(name, self.open(member).read(MAX_LINK_BYTES).decode("utf-8", "surrogateescape"))
         return member
 
@@ -96,7 +105,9 @@ class ZipReader(ArchiveReader):
         while offset + LOCAL_HEADER.size <= file_size:
             header = LOCAL_HEADER.unpack(self._read(offset, LOCAL_HEADER.size))
             signature, flags, method, crc, stored_size, size, name_size, extra_size = header
-            if signature != LOCAL_SIGNATURE or (flags & HAS_SIZES_AFTER_DATA and method != zipfile.ZIP_DEFLATED):
+            if signature != LOCAL_SIGNATURE:
+                break
+            if flags & HAS_SIZES_AFTER_DATA and method != zipfile.ZIP_DEFLATED:  # the data's end cannot be found
                 break
             entry = zipfile.ZipInfo(self._file.read(name_size).decode("utf-8" if flags & IS_UTF8 else "cp437"))
             extra = self._file.read(extra_size)
@@ -104,15 +115,19 @@ class ZipReader(ArchiveReader):
             if flags & HAS_SIZES_AFTER_DATA:
                 crc, stored_size, size = self._measure_deflated()
             elif size == SIZE_IS_IN_ZIP64:
-                size, stored_size = ZIP64_SIZES.unpack_from(extra, extra.index(b"\x01\x00\x10\x00"))
+                size, stored_size = ZIP64_SIZES.unpack_from(extra, extra.index(ZIP64_SIZES_HEADER))
             if start + stored_size > file_size:
                 break
             entry.header_offset, entry.flag_bits, entry.compress_type = offset, flags, method
             entry.CRC, entry.compress_size, entry.file_size = crc, stored_size, size
             yield entry
-            offset = start + stored_size
-            offset += max(0, self._read(offset, MAX_DESCRIPTOR_BYTES + len(LOCAL_SIGNATURE)).find(LOCAL_SIGNATURE))
+            offset = self._skip_descriptor(start + stored_size)
         raise zipfile.BadZipFile("the directory at its end is missing")
+
+    def _skip_descriptor(self, data_end: int) -> int:
+        """Return the offset of the header that follows a member's data, or `data_end` if no header follows."""
+        following = self._read(data_end, MAX_DESCRIPTOR_BYTES + len(LOCAL_SIGNATURE))
+        return data_end + max(0, following.find(LOCAL_SIGNATURE))
 
     def _measure_deflated(self) -> tuple[int, int, int]:
         """Return the CRC, the compressed size and the size of the stream at the file's position."""
@@ -131,7 +146,10 @@ class ZipReader(ArchiveReader):
 
 
 def _decode_name(entry: zipfile.ZipInfo) -> str:
-    """Many programs write UTF-8 without the flag for it. Names in other encodings are rarely valid UTF-8."""
+    """Decode a member's name as UTF-8 if possible.
+
+    Many programs write UTF-8 without setting the flag for it, and names in other encodings are rarely valid UTF-8.
+    """
     if entry.flag_bits & IS_UTF8:
         return entry.filename
     try:

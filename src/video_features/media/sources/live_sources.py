@@ -79,7 +79,7 @@ class LiveFrames(Stills):
 
 
 class _RecordingReader:
-    """Gives FFmpeg a pipe's bytes as soon as there are any, and keeps the first ones."""
+    """Gives FFmpeg a pipe's bytes as soon as there are any, and keeps the start of the stream in `head`."""
 
     def __init__(self, pipe: Pipe) -> None:
         self.head = bytearray()
@@ -92,11 +92,11 @@ class _RecordingReader:
         return data
 
     def close(self) -> None:
-        """The pipe belongs to the caller."""
+        """Leave the pipe open, because it belongs to the caller."""
 
 
 class _LiveContainer(Container):
-    """Checks of headers and first packets see the bytes that have arrived. Nothing else can be read again."""
+    """A container on a pipe. Header checks read the recorded start of the stream; the rest cannot be read twice."""
 
     is_live = True
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from itertools import chain, islice
 from typing import Any
@@ -15,11 +15,11 @@ import numpy.typing as npt
 from ...errors import MediaError
 from .memory_sources import MemoryVideo, convert_memory_video
 
-CHANNEL_COUNTS = (1, 3, 4)  # with such a last axis, three axes are one image, and not gray frames
+CHANNEL_COUNTS = (1, 3, 4)  # a 3D array whose last axis has such a size is one image, not a stack of gray frames
 
 
 class FrameIterator(MemoryVideo):
-    """Frames that can be read once. Whatever needs all of them first, such as their digest, collects them in `array`.
+    """Frames that can be read once. Code that needs all frames up front, such as hashing, uses `array`.
 
     Attributes:
         count: The number of frames, once the last has been read.
@@ -81,13 +81,18 @@ def as_source(value: Any) -> Any:
             raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
         value = [value]
     if isinstance(value, list | tuple) and value and all(map(_is_frame, value)):
-        frames = list(map(_to_array, value))
-        for index, frame in enumerate(frames):
-            _check_same_shape(index, frame.shape, frames[0].shape)
-        value = np.stack([np.atleast_3d(frame) for frame in frames])
+        value = _stack_frames(value)
     if not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
         return value
     return _to_rgb_frames(_to_array(value))
+
+
+def _stack_frames(values: Iterable[Any]) -> npt.NDArray[Any]:
+    """Stack arrays, tensors or PIL images of one shape. Gray frames get a channel axis."""
+    frames = list(map(_to_array, values))
+    for index, frame in enumerate(frames):
+        _check_same_shape(index, frame.shape, frames[0].shape)
+    return np.stack([np.atleast_3d(frame) for frame in frames])
 
 
 def _check_same_shape(index: int, shape: tuple[int, ...], first: tuple[int, ...]) -> None:
@@ -96,12 +101,14 @@ def _check_same_shape(index: int, shape: tuple[int, ...], first: tuple[int, ...]
 
 
 def _to_rgb_frames(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
-    """Return frames as (T, H, W, 3). What may be something else stays as it is, for `check_frame_array` to report."""
-    if array.ndim == 3 and array.dtype == np.uint8 and len(array) != 3 and array.shape[2] not in CHANNEL_COUNTS:
-        array = array[..., None]
+    """Return frames as (T, H, W, 3). An ambiguous array is left unchanged, for `check_frame_array` to report."""
+    if array.ndim == 3 and array.dtype == np.uint8:
+        may_be_one_image = len(array) == 3 or array.shape[2] in CHANNEL_COUNTS
+        if not may_be_one_image:  # gray frames, (T, H, W)
+            array = array[..., None]
     if array.ndim != 4 or array.shape[3] == 3:
         return array
-    if array.shape[3] != 1 and array.shape[1] in (1, 3):
+    if array.shape[3] != 1 and array.shape[1] in (1, 3):  # channels first
         array = np.ascontiguousarray(array.transpose(0, 2, 3, 1))
     return array.repeat(3, axis=3) if array.shape[3] == 1 else array
 

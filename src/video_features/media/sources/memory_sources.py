@@ -31,7 +31,7 @@ STREAMING_SIGNATURE = re.compile(
 
 
 class MemoryVideo(ABC):
-    """Like an array, it is identified by a digest of its content.
+    """A video that has no path. Like an array, it is identified by a digest of its content.
 
     Attributes:
         name: The stem of the file that it came from, if that is known.
@@ -55,7 +55,7 @@ class EncodedVideo(MemoryVideo):
 
 
 class DecoderVideo(MemoryVideo):
-    """A `VideoDecoder` does not reveal its file, so its frames are the video."""
+    """A torchcodec `VideoDecoder`. It does not expose its file, so the video is identified by its decoded frames."""
 
     def __init__(self, decoder: Any) -> None:
         self.decoder = decoder
@@ -75,12 +75,13 @@ class DecoderVideo(MemoryVideo):
 
     @cached_property
     def _scan(self) -> tuple[str, list[float]]:
+        """The SHA-256 and the frame boundaries, from one pass over all frames."""
         digest = hashlib.sha256()
         times = [0.0]
         for index in range(len(self.decoder)):
             rgb, seconds, duration = self.read_frame(index)
             digest.update(rgb.data)
-            times[-1:] = [seconds, seconds + duration]
+            times[-1:] = [seconds, seconds + duration]  # this frame's start replaces the previous frame's end
         digest.update(repr(times).encode())
         return digest.hexdigest(), times
 
@@ -100,7 +101,7 @@ class Pipe(MemoryVideo):
         if isinstance(file, io.BufferedReader) and isinstance(file.raw, io.FileIO):
             # A buffered read holds a lock while it waits, so the caller could neither close a stalled pipe nor exit.
             head += file.read1()
-            self._buffered_file = file  # collecting it would close the raw one
+            self._buffered_file = file  # keep a reference: garbage collection would close the raw file
             file = file.raw
         self._head = head
         self._read = getattr(file, "read1", file.read)
@@ -124,9 +125,12 @@ def convert_pipe(value: Any) -> Any:
 
 
 def _read_exactly(file: Any, size: int) -> bytes:
-    """Return fewer bytes only at the end. An unbuffered file returns what it has."""
+    """Read `size` bytes, or fewer at the end of the file. A single read of an unbuffered file may return less."""
     data = b""
-    while len(data) < size and (more := file.read(size - len(data))):
+    while len(data) < size:
+        more = file.read(size - len(data))
+        if not more:
+            break
         data += more
     return data
 
@@ -149,7 +153,7 @@ def convert_memory_video(value: Any) -> Any:
 
 
 def _is_binary_file(value: Any) -> bool:
-    """A text file is an iterable of paths."""
+    """Return True for a file object in binary mode. A text file is treated as an iterable of paths instead."""
     return callable(getattr(value, "read", None)) and not hasattr(value, "__fspath__") and value.read(0) == b""
 
 

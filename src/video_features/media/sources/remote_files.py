@@ -79,7 +79,8 @@ def open_remote(url: str, *, reads_ahead: bool = True) -> IO[bytes]:
     """Open a URL for random access. Raises MediaError if that fails.
 
     Args:
-        reads_ahead: If False, each read is a request for just its bytes. Read a file of up to `BLOCK_BYTES` at once.
+        reads_ahead: If False, each read is a request for just its bytes. The caller must then read a file of up to
+            `BLOCK_BYTES` in a single call, because support for range requests is not checked for such a file.
     """
     if is_redacted(url):
         raise _url_error(url, "the URL had a query or credentials, which are not stored; pass the full URL again")
@@ -210,7 +211,7 @@ def _copy_response(url: str, fs: Any, path: str, copy: IO[bytes], limit: int) ->
 def _too_large_error(url: str, limit: int) -> MediaError:
     return MediaError(
         f"{display_location(url)}: the server {url_host(url)} does not support range requests, and the file exceeds "
-        f"the {max(limit, 0) / 1000000000.0:.1f} GB limit for a temporary file in {tempfile.gettempdir()}",
+        f"the {max(limit, 0) / 1e9:.1f} GB limit for a temporary file in {tempfile.gettempdir()}",
         hints=["download the file and pass its path"],
     )
 
@@ -232,6 +233,7 @@ def _with_retries(
         except reraise:
             raise
         except Exception as error:
+            # fsspec wraps many HTTP errors in a FileNotFoundError.
             cause = error.__cause__ if isinstance(error, FileNotFoundError) and error.__cause__ else error
             is_transient, reason = _classify_error(cause, url)
             if is_transient:
@@ -254,15 +256,7 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
     if isinstance(error, FileNotFoundError):
         return False, _describe_http_error(404)
     if isinstance(error, aiohttp.ClientResponseError):
-        is_transient = is_retryable_status(error.status)
-        if proxy and error.status == 407:
-            hint = "put USER:PASSWORD@ before its host in the proxy variable, such as HTTPS_PROXY"
-            return False, f"{proxy} requires a login ({format_http_status(407)}); {hint}"
-        if isinstance(error, aiohttp.ClientHttpProxyError):
-            return is_transient, f"{proxy} does not connect to {server} ({format_http_status(error.status)})"
-        # Without TLS, the response may come from the proxy itself.
-        sender = f"the server, or {proxy}," if proxy and url.lower().startswith("http:") else "the server"
-        return is_transient, _describe_http_error(error.status, sender)
+        return is_retryable_status(error.status), _describe_response_error(error, url)
     if isinstance(error, TimeoutError) or "Timeout" in type(error).__name__:  # before Python 3.11, asyncio has its own
         return True, f"no response from {route} within {READ_TIMEOUT_SECONDS:g} s"
     if isinstance(error, aiohttp.ClientConnectorError):
@@ -270,6 +264,22 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
     if isinstance(error, (aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, ConnectionError)):
         return True, f"the connection to {route} broke ({format_exception(error)})"
     return False, f"cannot be opened ({format_exception(error)})"
+
+
+def _describe_response_error(error: aiohttp.ClientResponseError, url: str) -> str:
+    """Describe an HTTP error status, which may come from the server or from a proxy."""
+    import aiohttp
+
+    proxy = _describe_proxy(url)
+    status_text = format_http_status(error.status)
+    if proxy and error.status == 407:
+        hint = "put USER:PASSWORD@ before its host in the proxy variable, such as HTTPS_PROXY"
+        return f"{proxy} requires a login ({status_text}); {hint}"
+    if isinstance(error, aiohttp.ClientHttpProxyError):
+        return f"{proxy} does not connect to the server {url_host(url)} ({status_text})"
+    if proxy and url.lower().startswith("http:"):  # without TLS, the response may come from the proxy itself
+        return _describe_http_error(error.status, f"the server, or {proxy},")
+    return _describe_http_error(error.status)
 
 
 def _describe_proxy(url: str) -> str:
