@@ -53,8 +53,11 @@ from .input_choices import (
     apply_pixel_settings,
     check_input_choices,
 )
-from .pipelines.feature_pipeline import FeaturePipeline, feed_pipelines
+from .output_spec import OutputSpec, StreamOutputSpec
+from .pipelines.base import Pipeline, PipelineContext
+from .pipelines.feature_pipeline import FeaturePipeline
 from .pipelines.incremental_results import find_setting_that_needs_length, iter_pieces
+from .pipelines.passes import PassPlanner
 from .probing.device_check import find_device_fault
 from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
@@ -358,12 +361,12 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
-        reads_once = _find_need_for_length(self) is None and not is_set(self.settings, "every")
+        reads_once = self.vf_find_need_for_length() is None and not is_set(self.settings, "every")
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
         )
         with opened:
-            result = _run_or_raise(self, opened, video.columns)
+            result = run_or_raise(self, opened, video.columns)
         return result.with_name(video.named(opened.identity.name), self.name)
 
     def iter_extract(
@@ -389,7 +392,7 @@ class Extractor:
         self.ensure_loaded()
         converted = as_source(convert_pipe(source))
         is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
-        need = _find_need_for_length(self)
+        need = self.vf_find_need_for_length()
         if is_live and need is not None:
             raise SettingsError(
                 Message("{} needs the whole length of the video, but a generator or a pipe may be endless", need),
@@ -399,29 +402,45 @@ class Extractor:
             converted, source_fps, start_seconds, end_seconds, caller="extractor.iter_extract", reads_once=True
         )
         name = video.named(opened.identity.name)
-        if _takes_whole_video(self):
-            with opened:
-                whole = _run_or_raise(self, opened, video.columns)
-            yield whole.with_name(name, self.name)
-            return
-
-        def create_pipeline() -> FeaturePipeline:
-            shots = None if self.segmenter is None else _run_or_raise(self.segmenter, opened)
-            return self.create_pipeline(opened, Staging(), Batcher(), shots)
-
-        with closing(iter_pieces(opened, create_pipeline, is_live=is_live)) as pieces:
+        with closing(self.vf_iter_pieces(opened, video.columns, is_live=is_live)) as pieces:
             for piece in pieces:
                 yield piece.with_name(name, self.name)
 
+    def vf_find_need_for_length(self) -> Setting | str | None:
+        """Return the setting, or the name of the model, that needs the video's length and so rules out live sources."""
+        return find_setting_that_needs_length(self.settings, needs_middle=_needs_middle(self))
+
+    def vf_iter_pieces(
+        self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
+    ) -> Generator[Features, None, None]:
+        """Yield the time steps of an open source as they become available, and close the source."""
+
+        def create_pipeline() -> FeaturePipeline:
+            shots = None if self.segmenter is None else run_or_raise(self.segmenter, source)
+            return self.create_pipeline(source, Staging(), Batcher(), shots)
+
+        return iter_pieces(source, create_pipeline, is_live=is_live)
+
     def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
-        """Return the features of an open source, or the error. `cells` are the other columns of its row."""
-        (result,) = run_extractors(source, [self])
+        """Return the features of an open source, or the error. For `cells`, see `PipelineContext`."""
+        (result,) = run_extractors(source, [self], cells)
         return result
+
+    @property
+    def vf_output_spec(self) -> OutputSpec:
+        """What is known about the outputs without running the model."""
+        return StreamOutputSpec(self)
+
+    def vf_create_pipeline(
+        self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
+    ) -> Pipeline:
+        """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply that result."""
+        return self.create_pipeline(source, context.staging, context.batcher, shots)
 
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
     ) -> FeaturePipeline:
-        """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply it."""
+        """Return the pipeline that computes `streams`. For an extractor of any kind, call `vf_create_pipeline`."""
         sampler = self.sampler(source)
         if self.vf_color_notice is not None:  # only tracks of video files have a color matrix
             self.vf_color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
@@ -604,22 +623,11 @@ def has_local_weights(extractor: Extractor) -> bool:
     return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
 
 
-def _run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
+def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
     result = extractor.vf_run(source, cells)
     if isinstance(result, Exception):
         raise result
     return result
-
-
-def _takes_whole_video(extractor: Extractor) -> bool:
-    return type(extractor).vf_run is not Extractor.vf_run
-
-
-def _find_need_for_length(extractor: Extractor) -> Setting | str | None:
-    """Return the model or the setting that rules out a live source."""
-    if _takes_whole_video(extractor):
-        return extractor.name
-    return find_setting_that_needs_length(extractor.settings, needs_middle=_needs_middle(extractor))
 
 
 def _needs_middle(extractor: Extractor) -> bool:
@@ -628,34 +636,39 @@ def _needs_middle(extractor: Extractor) -> bool:
     return reduction == "middle"
 
 
-def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:
-    """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
+def run_extractors(
+    source: MediaSource, extractors: Sequence[Extractor], cells: Mapping[str, Any] | None = None
+) -> list[Features | Exception]:
+    """Run extractors and their segmenters in memory, and return each extractor's features or error.
+
+    As in a run, all extractors that are segmented by shots use the same shots, and likewise for sentences.
+    Raises MediaError if the source is unreadable or lacks a track, and raises the error of a segmenter that fails.
+    """
     batcher = Batcher()
-    pipelines = []
-    unfed = []  # those that did not get their frames from a shot detector's pass
+    pipelines: dict[int, Pipeline] = {}  # by the `id` of the extractor, because names may repeat outside a run
+
+    def create_pipeline(extractor: Extractor, shots: Features | ShotFollower | None) -> Pipeline:
+        pipeline = extractor.vf_create_pipeline(source, PipelineContext(Staging(), batcher, cells), shots)
+        pipelines[id(extractor)] = pipeline
+        return pipeline
+
+    segmenters = {}  # by feature
     for extractor in extractors:
         extractor.ensure_loaded()
-        shots = None
-        if extractor.segmenter is not None:
-            detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)
-            follower = ShotFollower(source, detector)
-            if extractor.can_follow(follower, source):
-                follower.add(extractor.create_pipeline(source, Staging(), batcher, follower))
-            feed_pipelines(source, [detector])
-            result = detector.finish()
-            if isinstance(result, Exception):
-                raise result
-            shots = result
-            if follower.pipelines:
-                follower.finish(shots)
-                pipelines += follower.pipelines
-                continue
-        pipeline = extractor.create_pipeline(source, Staging(), batcher, shots)
-        pipelines.append(pipeline)
-        unfed.append(pipeline)
-    if unfed:
-        feed_pipelines(source, unfed)
-    return [pipeline.finish() for pipeline in pipelines]
+        if extractor.segmenter is not None:  # it runs on the whole source, in the first pass
+            segmenters[extractor.segmenter.feature] = copy_with(extractor.segmenter, {"segmenter": None})
+    planner = PassPlanner(source, [*segmenters.values(), *extractors], create_pipeline)
+    for extractor in extractors:
+        if id(extractor) not in pipelines:
+            extractor.track(source)  # report a missing track before the segmenter's long pass
+    planner.read_first_pass()
+    for group in planner.iter_segmented_groups():
+        segmenter = segmenters[group.segmenter.feature]
+        result = pipelines[id(segmenter)].finish()
+        if isinstance(result, Exception):
+            raise result
+        planner.read_segments(group, result)
+    return [pipelines[id(extractor)].finish() for extractor in extractors]
 
 
 def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, str]:

@@ -27,8 +27,9 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
+from ..extraction.pipelines.compute_thread import wait_for_previous_compute
 from ..extraction.stream import UNKNOWN_SHAPE
-from ..extraction.whole_video.video_extractor import VideoExtractor, wait_for_previous_compute
+from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
@@ -114,6 +115,7 @@ class ModelFamily(ABC):
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
     predicts: bool = False
+    vf_uses_columns: ClassVar[bool] = False  # whether the model may read the other cells of a video's row in a table
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -329,6 +331,7 @@ class VideoModel(ModelFamily):
 
     Settings: ClassVar[type[Any]] = VideoModelSettings
     weights: ClassVar[Any] = None
+    vf_uses_columns: ClassVar[bool] = True
     checkpoint: Path
 
     def __setattr__(self, name: str, value: Any) -> None:

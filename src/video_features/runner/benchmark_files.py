@@ -20,7 +20,6 @@ import numpy.typing as npt
 
 from ..errors import DamagedError, OutputError, SettingsError, WriteError, missing_extra_message
 from ..extraction import Extractor
-from ..extraction.stream import list_outputs
 from ..messages import Hint, Message
 from ..models.registry import names
 from ..outputs.formats import Format, list_array_formats, pt
@@ -53,24 +52,12 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     run, recipe = request.run, request.recipe
     if recipe is None or run.on_extraction == "print":
         return None
-    if recipe.files and (recipe.name in (*names(), *recipe.features, CONFIGS_FOLDER) or recipe.name.startswith(".")):
-        raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
-    features = [request.get_feature(name) for name in request.features]
-    for name in sorted({name for file in recipe.files for name in file.features}):
-        if features.count(name) > 1 or request.get_feature(name) != name:
-            raise SettingsError(
-                f"recipe {run.recipe}: its files need {request.get_feature(name)} under that name, with one model; "
-                "extract other models in another run"
-            )
+    _check_recipe_name(recipe, run)
+    _check_one_model_per_feature(recipe, request)
     if any(file.is_shared for file in recipe.files) and importlib.util.find_spec("h5py") is None:
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
-    crops = {}  # by feature and stream
-    for extractor in extractors:
-        crops[extractor.feature] = {stream.key: stream.crops for stream in list_outputs(extractor.streams)}
-        if not extractor.streams:  # the outputs of a `VideoModel` are known only once it has run
-            arrays = [array for file in recipe.files for array in file.arrays.values()]
-            crops[extractor.feature] = {key: 1 for array in arrays for _, key in array.outputs}
-    recipe.check(crops)
+    needed_keys = _list_needed_keys(recipe)
+    recipe.check({extractor.feature: extractor.vf_output_spec.count_crops(needed_keys) for extractor in extractors})
     if isinstance(run.output_path, str):
         log.warning(
             Message(
@@ -81,6 +68,35 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
         )
         return None
     return recipe
+
+
+def _check_recipe_name(recipe: Recipe, run: RunSettings) -> None:
+    """Raise SettingsError if the folder for the recipe's files would collide with another part of the output."""
+    if not recipe.files:
+        return
+    if recipe.name in (*names(), *recipe.features, CONFIGS_FOLDER) or recipe.name.startswith("."):
+        raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
+
+
+def _check_one_model_per_feature(recipe: Recipe, request: Request) -> None:
+    """Raise SettingsError if a name in the recipe's files is a model, or a feature that runs with several models."""
+    features = [request.get_feature(name) for name in request.features]
+    for name in sorted({name for file in recipe.files for name in file.features}):
+        feature = request.get_feature(name)
+        if features.count(name) > 1 or feature != name:
+            raise SettingsError(
+                f"recipe {request.run.recipe}: its files need {feature} under that name, with one model; "
+                "extract other models in another run"
+            )
+
+
+def _list_needed_keys(recipe: Recipe) -> list[str]:
+    """Return the keys of the outputs from which the recipe's files are assembled."""
+    keys = []
+    for file in recipe.files:
+        for array in file.arrays.values():
+            keys += [key for _feature, key in array.outputs]
+    return keys
 
 
 def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance], run: RunSettings) -> int:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any
 
 from .._utils.hints import make_plain, render
@@ -20,13 +19,10 @@ from ..errors import (
     failure_reason,
     pluralize,
 )
-from ..extraction import Extractor, Stream
-from ..extraction.sampling.base import Sampler
-from ..extraction.sampling.visual_sampler import VisualSampler
-from ..extraction.stream import check_min_length, count_embeddings, list_outputs
-from ..extraction.whole_video.video_extractor import VideoExtractor
+from ..extraction import Extractor
+from ..extraction.output_spec import FirstFrames, SamplingEstimate
 from ..inputs.videos import Task, flatten_tasks
-from ..media import Frame, MediaSource, Track, iter_samples
+from ..media import MediaSource
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
@@ -313,76 +309,37 @@ def _plan_source(
     location: str, source: MediaSource, extractors: list[Extractor], segmenting_outputs: dict[str, Features]
 ) -> Plan:
     """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
-    first_frames: dict[Track, Frame] = {}
-
-    def frame_size(sampler: Sampler) -> tuple[int, int]:
-        assert isinstance(sampler, VisualSampler)
-        track: Track = sampler.track
-        if track not in first_frames:
-            first_frames[track] = next(iter_samples(source, track))
-        height, width, _ = sampler.reframe(first_frames[track]).rgb.shape
-        return height, width
-
-    seconds = fps = None
-    is_estimate = False
+    first_frames = FirstFrames(source)
     plan = Plan(location)
     for extractor in extractors:
-        name, feature = extractor.name, extractor.feature
+        name = extractor.name
         try:
-            track, sampler = extractor.track(source), extractor.sampler(source)
-            if track.end_seconds and (seconds is None or track.end_seconds > seconds):
-                seconds = track.end_seconds
-            if isinstance(extractor, VideoExtractor):  # only running its code would reveal the frames and shapes
-                sampler.check_start(track.end_seconds)
-                fps = track.describe().fps
-                plan.shapes[name] = {}
-                continue
-            segments, per = get_segmentation_settings(extractor.settings)
-            segmenting_feature = SEGMENTING_FEATURES.get(segments or "", "")
-            segmentation = extractor.create_segmentation(source, segmenting_outputs.get(segmenting_feature))
-            samplers = list(map(segmentation.create_sampler, segmentation.segments)) if segmentation else [sampler]
-            counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
-            count = sum(counts)
-            is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
-            if extractor.audio is None:
-                fps = track.describe().fps
-                plan.frames[name] = count
-            else:
-                plan.sound_seconds[name] = count / extractor.audio.rate
-            if not count:
-                sampler.check_start(track.end_seconds)
-            if counts:  # a video without speech has no sentences
-                check_min_length(name, extractor.streams, sampler, max(counts))
-            size = partial(frame_size, sampler)
-            if isinstance(sampler, VisualSampler) and is_set(extractor.settings, "box"):
-                size()  # fails if the box does not fit
-            steps_per_segment = list(map(partial(count_embeddings, extractor.streams), samplers, counts))
-            if feature in segmenting_outputs:
-                steps = len(segmenting_outputs[feature])
-            elif per:  # each segment is pooled into one embedding
-                steps = sum(1 for segment_steps in steps_per_segment if segment_steps)
-            else:
-                steps = sum(steps_per_segment)
-            streams = [_fit_to_frames(stream, size) for stream in extractor.streams]
-            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in list_outputs(streams)}
+            track_end = extractor.track(source).end_seconds
+            if track_end and (plan.seconds is None or track_end > plan.seconds):
+                plan = replace(plan, seconds=float(track_end))
+            estimate = extractor.vf_output_spec.estimate_sampling(source, segmenting_outputs)
+            plan = _add_sampling(plan, name, estimate)  # reported even if the video turns out to be too short
+            plan.shapes[name] = extractor.vf_output_spec.predict_shapes(estimate, first_frames)
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)
         except (MediaError, SettingsError) as error:  # a model may reject this frame size
             plan.reasons[name] = failure_reason(error, location)
     if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
         reasons: dict[str, str] = {
-            feature: to_message(reason, hints=[NotApplicableError.HINT])
-            for feature, reason in plan.not_applicable.items()
+            name: to_message(reason, hints=[NotApplicableError.HINT]) for name, reason in plan.not_applicable.items()
         }
         plan = replace(plan, reasons=reasons, not_applicable={})
-    duration = None if seconds is None else float(seconds)
-    return replace(plan, seconds=duration, fps=fps, is_estimate=is_estimate)
+    return plan
 
 
-def _fit_to_frames(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> Stream:
-    probe = stream.vf_model_slot.probe
-    return stream if probe is None else probe.fit_to_frames(stream, frame_size)
-
-
-def _step_shape(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> tuple[int, ...]:
-    return stream.output_shape(*frame_size()) if callable(stream.output_shape) else stream.output_shape
+def _add_sampling(plan: Plan, name: str, estimate: SamplingEstimate) -> Plan:
+    """Return the plan with the frames or the audio that one extractor would use."""
+    if estimate.audio_seconds is not None:
+        plan = replace(plan, sound_seconds={**plan.sound_seconds, name: estimate.audio_seconds})
+    else:
+        plan = replace(plan, fps=estimate.sampler.track.describe().fps)
+    if estimate.num_frames is not None:
+        plan = replace(plan, frames={**plan.frames, name: estimate.num_frames})
+    if not estimate.is_exact:
+        plan = replace(plan, is_estimate=True)
+    return plan

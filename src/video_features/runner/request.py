@@ -15,7 +15,7 @@ from ..models.custom.base import CustomFeature
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..models.registry import family, names, split
 from ..outputs.formats import normalize_format
-from ..settings import FeatureSettings, RunSettings, VideoModelSettings, unknown_name_message
+from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import keep_given_settings
@@ -140,7 +140,8 @@ class Request:
     @property
     def uses_columns(self) -> bool:
         """Whether a model may read the other cells of a video's row."""
-        return any(isinstance(settings, VideoModelSettings) for settings in self.features.values())
+        families = [family(self.get_feature(name)) for name in self.features]
+        return any(getattr(cls, "vf_uses_columns", False) for cls in families)  # legacy plug-ins lack the attribute
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""

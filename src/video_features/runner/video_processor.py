@@ -16,10 +16,11 @@ from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure
 from ..extraction import Extractor
 from ..extraction.inference.batching import Batcher
 from ..extraction.inference.model_host import get_model_host
-from ..extraction.pipelines.feature_pipeline import FeaturePipeline, feed_pipelines
+from ..extraction.pipelines.base import Pipeline, PipelineContext
+from ..extraction.pipelines.compute_thread import ComputeThread
+from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup, group_by_pass
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
-from ..extraction.whole_video.video_extractor import ComputeThread, VideoExtractor, VideoPipeline
 from ..inputs.videos import Task
 from ..media import MediaSource
 from ..media.identification.fingerprint import reads_most_of_file
@@ -31,7 +32,6 @@ from ..models.loading import build_extractors, match_labels_by_stem, obtain_weig
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
-from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
 from ..runtimes.input_forecast import InputForecast
 from ..runtimes.model_runner import describe_runtime
@@ -44,7 +44,6 @@ from .resume.update_decision import UpdateDecider
 log = logging.getLogger(__name__)
 
 MAX_WAITING_VIDEOS = 64  # videos whose last windows wait for a full batch
-Pipeline = FeaturePipeline | VideoPipeline
 ProgressCallback = Callable[[float, float | None], object]  # finished seconds, and the duration if it is known
 
 
@@ -225,29 +224,10 @@ class VideoProcessor:
     ) -> None:
         """Decode the video once, and again for features that cannot start before its shots or sentences are known."""
         start = video.task.video.start_seconds or 0.0
-        requested_end = video.task.video.end_seconds
-        end = max((end for _, end in readable if end is not None), default=requested_end)
-        if end is not None and requested_end is not None:
-            end = min(end, requested_end)
-        duration = None if end is None else max(0.0, end - start)
+        duration = _get_duration(start, video.task.video.end_seconds, [end for _, end in readable])
         video.duration_seconds = duration
-
-        passes: dict[str, list[Extractor]] = {}  # by the feature that gives the segments, or ""
-        for extractor, _ in readable:
-            key = extractor.segmenter.feature if extractor.segmenter else ""
-            passes.setdefault(key, []).append(extractor)
-        forecasts = {key: self._start_forecasts(extractors) for key, extractors in passes.items()}
-        first_pass = self._create_pipelines(video, source, passes.get("", []))
-        # Some extractors can take the shots as the first pass detects them, which saves their own pass.
-        detector = video.pipelines.get(SHOTS)
-        follower = ShotFollower(source, None if isinstance(detector, VideoPipeline) else detector)
-        following = [extractor for extractor in passes.get(SHOTS, []) if extractor.can_follow(follower, source)]
-        if following:
-            follower.add(*_select_fed(self._create_pipelines(video, source, following, follower)))
-        is_fused = len(following) == len(passes.get(SHOTS, []))
-        video.passes = {key: DecodingPass() for key in passes if key != SHOTS or not is_fused}
-        if "" in video.passes:
-            video.passes[""].names = list(video.pipelines)
+        extractors = [extractor for extractor, _ in readable]
+        forecasts = {key: self._start_forecasts(group) for key, group in group_by_pass(extractors).items()}
 
         def report(key: str, seconds: float) -> None:
             current = video.passes[key]
@@ -257,36 +237,32 @@ class VideoProcessor:
                     forecast.update(current.read_seconds / duration)
             on_progress(video.finished_seconds, duration)
 
+        planner = PassPlanner(source, extractors, partial(self._create_pipeline, video, source), report)
+        video.passes = planner.passes
         video.get_warnings = source.warnings.texts
-        _run_pipelines(source, first_pass, partial(report, ""))
+        planner.read_first_pass()
         if self.decider.sink.root is not None:
             self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.finished_seconds, duration))
-        for segments, feature in SEGMENTING_FEATURES.items():
-            if feature not in passes:
-                continue
-            self.batches.flush_all()
-            video.confirm_identity()  # the shots or sentences are written now
-            segmenter = passes[feature][0].segmenter
-            assert segmenter is not None
-            outcome = video.outcome(segmenter.name)
-            if outcome.status not in ("done", "skipped"):
-                error = MediaError(Message("{} (for {segments})", outcome.reason, segments=segments))
-                video.fail(passes[feature], error, outcome.fault)
-                continue
-            if feature == SHOTS and following and outcome.features is not None:
-                follower.finish(outcome.features, partial(report, ""))
-            remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
-            pipelines = self._create_pipelines(video, source, remaining, outcome.features)
-            if feature in video.passes:
-                video.passes[feature].names = [extractor.name for extractor in remaining]
-            _run_pipelines(source, pipelines, partial(report, feature))
+        for group in planner.iter_segmented_groups():
+            self._read_segments(video, planner, group)
+
+    def _read_segments(self, video: VideoInProgress, planner: PassPlanner, group: SegmentedGroup) -> None:
+        """Save the video's shots or sentences, and read the video for the extractors that need them."""
+        self.batches.flush_all()
+        video.confirm_identity()  # before anything is written
+        outcome = video.outcome(group.segmenter.name)
+        if outcome.status in ("done", "skipped"):
+            planner.read_segments(group, outcome.features)
+        else:
+            error = MediaError(Message("{} (for {segments})", outcome.reason, segments=group.segments))
+            video.fail(group.extractors, error, outcome.fault)
 
     def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
         """Announce a new video to the forecasts of the extractors' models, and return these."""
         forecasts = []
         for extractor in extractors:
             for stream in extractor.all_streams():
-                forecast = get_model_host(stream).model.forecast
+                forecast = get_model_host(stream).runner.forecast
                 forecast.start_video(self.num_videos)
                 forecasts.append(forecast)
         return forecasts
@@ -312,56 +288,30 @@ class VideoProcessor:
             if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
                 video.task.fingerprint.compute_sha256(on_block)
 
-    def _create_pipelines(
-        self,
-        video: VideoInProgress,
-        source: MediaSource,
-        extractors: Sequence[Extractor],
-        shots: Features | ShotFollower | None = None,
-    ) -> list[Pipeline]:
-        """Give each extractor a pipeline in `video`, and return them. An extractor that cannot start fails."""
-        pipelines = []
-        for extractor in extractors:
-            name = extractor.name
-            staging = self.decider.sink.stage(video.task.name, self.decider.provenance[name], extractor.extras)
-            video.staging[name] = staging
-            try:
-                if isinstance(extractor, VideoExtractor):
-                    cells = video.task.video.columns
-                    video.pipelines[name] = VideoPipeline(extractor, source, cells, shots, self._compute_thread)
-                else:
-                    video.pipelines[name] = extractor.create_pipeline(source, staging, self.batches, shots)
-                pipelines.append(video.pipelines[name])
-            except MediaError as error:  # the segment table does not list this video
-                video.fail([extractor], error)
-        return pipelines
+    def _create_pipeline(
+        self, video: VideoInProgress, source: MediaSource, extractor: Extractor, shots: Features | ShotFollower | None
+    ) -> Pipeline | None:
+        """Add an extractor's pipeline to `video` and return it. If it cannot start, record the failure instead."""
+        name = extractor.name
+        staging = self.decider.sink.stage(video.task.name, self.decider.provenance[name], extractor.extras)
+        video.staging[name] = staging
+        context = PipelineContext(staging, self.batches, video.task.video.columns, self._compute_thread)
+        try:
+            video.pipelines[name] = extractor.vf_create_pipeline(source, context, shots)
+        except MediaError as error:  # the segment table does not list this video
+            video.fail([extractor], error)
+            return None
+        return video.pipelines[name]
 
 
-def _select_fed(pipelines: Sequence[Pipeline]) -> list[FeaturePipeline]:
-    return [pipeline for pipeline in pipelines if not isinstance(pipeline, VideoPipeline)]
-
-
-def _run_pipelines(source: MediaSource, pipelines: Sequence[Pipeline], on_progress: Callable[[float], object]) -> None:
-    """Decode the source once for the pipelines that are fed, and then let each `VideoModel` read it."""
-    fed = _select_fed(pipelines)
-    if fed:
-        feed_pipelines(source, fed, on_progress)
-    for pipeline in pipelines:
-        if isinstance(pipeline, VideoPipeline):
-            pipeline.read(on_progress)
-
-
-@dataclass
-class DecodingPass:
-    """One pass over a video.
-
-    Attributes:
-        names: The extractors that get its frames or audio.
-        read_seconds: How much of the video it has decoded.
-    """
-
-    names: list[str] = field(default_factory=list)
-    read_seconds: float = 0.0
+def _get_duration(start: float, requested_end: float | None, track_ends: Sequence[float | None]) -> float | None:
+    """Return the seconds from `start` to the requested end or the end of the longest track, or None if unknown."""
+    end = max((end for end in track_ends if end is not None), default=requested_end)
+    if end is None:
+        return None
+    if requested_end is not None:
+        end = min(end, requested_end)
+    return max(0.0, end - start)
 
 
 class VideoInProgress:
@@ -369,7 +319,7 @@ class VideoInProgress:
 
     Attributes:
         outcomes: The outcomes so far, by extractor name.
-        passes: By the feature that gives a pass its segments, or "" for the first pass.
+        passes: The progress of each decoding pass. See `PassPlanner.passes`.
         get_warnings: Returns the decoder's warnings, which accumulate until all frames are converted.
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
@@ -471,9 +421,12 @@ class VideoInProgress:
                 with timed("writing"):
                     written = self._decider.sink.write(self.task.name, self._with_identity(result), self.staging[name])
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
-                if isinstance(pipeline, FeaturePipeline):  # only tracks of video files have this attribute
-                    done = replace(done, ignored_color_matrix=getattr(pipeline.sampler.track, "ignored_matrix", ""))
-                return replace(done, extractor_name=name, dropped_share=pipeline.dropped_share)
+                return replace(
+                    done,
+                    extractor_name=name,
+                    dropped_share=pipeline.dropped_share,
+                    ignored_color_matrix=pipeline.ignored_color_matrix,
+                )
             except OutputError as error:
                 result = error
         self.has_device_failed |= is_device_failure(result)

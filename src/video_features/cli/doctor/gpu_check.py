@@ -12,7 +12,7 @@ import numpy as np
 
 from ...extraction import Extractor, Stream
 from ...extraction.inference.model_host import ModelHost
-from ...extraction.probing.device_check import FLOW_TOLERANCE, TOLERANCE, measure_difference
+from ...extraction.probing.device_check import measure_difference
 from .observed_run import ObservedRun, SessionCall, observe_run
 
 if TYPE_CHECKING:
@@ -54,7 +54,9 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
         graphs.num_replays = 0
 
 
-def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: ObservedRun) -> list[Difference]:
+def compare_runs(
+    streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: ObservedRun, tolerances: dict[str, float]
+) -> list[Difference]:
     """Return the difference in each stream."""
     differences = []
     for stream in streams:
@@ -65,8 +67,7 @@ def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: Observe
             value = measure_difference(np.concatenate(on_gpu.windows[key]), np.concatenate(on_cpu.windows[key]))
         else:
             value = measure_difference(on_gpu.features.values[key], on_cpu.features.values[key])
-        uses_flow = any(link.is_frame_sized for link in stream.chain())
-        differences.append(Difference(key, value, FLOW_TOLERANCE if uses_flow else TOLERANCE))
+        differences.append(Difference(key, value, tolerances[key]))
     return differences
 
 

@@ -18,7 +18,6 @@ from ...errors import WeightsError
 from ...extraction import Extractor
 from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
-from ...results import Features
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError, VisualSettings
@@ -29,8 +28,6 @@ from .observed_run import ObservedRun, observe_run
 FPS = 25
 SAMPLE_RATE = 16_000
 TONE_HERTZ = 440
-VIDEO_MODEL_SECONDS = 4
-SPLIT_AUDIO_SECONDS = 3  # for windows of any length; Whisper retries one of 4 s or more if its text skips "speech"
 
 
 @dataclass
@@ -58,28 +55,30 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
         extractor = load(feature, device=str(device), **fast_settings)
         clip = Path(folder, "clip.mp4")
-        _write_clip(clip, _choose_clip_seconds(extractor))
-        if not extractor.streams:  # a `VideoModel` has no fast path to check
-            report = ModelReport(_describe_shapes(extractor.extract(clip)))
-        elif device == CPU:
-            report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
-        else:
+        _write_clip(clip, extractor.vf_output_spec.choose_test_seconds(FPS))
+        tolerances = {} if device == CPU else extractor.vf_output_spec.get_device_tolerances()
+        if tolerances:
             reference = load(feature, device="cpu", runtime="torch", **settings)
-            report = _check_gpu(extractor, reference, device, clip)
+            report = _check_gpu(extractor, reference, device, clip, tolerances)
+        else:  # there is nothing to compare
+            report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
         _check_text_encoder(extractor, report)
     if fallbacks:
         report.failures.append(f"works, but off the fast path: {'. '.join(dict.fromkeys(fallbacks))}")
     return report
 
 
-def _check_gpu(extractor: Extractor, reference: Extractor, device: Device, clip: Path) -> ModelReport:
+def _check_gpu(
+    extractor: Extractor, reference: Extractor, device: Device, clip: Path, tolerances: dict[str, float]
+) -> ModelReport:
+    """Compare the outputs on a GPU with the outputs of `reference` on the CPU, and describe the fast path."""
     if device.type == "cuda":
         # Other content of the same shape, so that a graph that repeats an old result is noticed.
         warm_up_clip = clip.with_name("warm_up.mp4")
-        _write_clip(warm_up_clip, _choose_clip_seconds(extractor), speed=3)
+        _write_clip(warm_up_clip, extractor.vf_output_spec.choose_test_seconds(FPS), speed=3)
         capture_graphs(extractor, warm_up_clip)
     run = observe_run(extractor, clip)
-    differences = compare_runs(extractor.streams, run, observe_run(reference, clip))
+    differences = compare_runs(extractor.streams, run, observe_run(reference, clip), tolerances)
     report = ModelReport(_describe_run(extractor, run), [difference.describe() for difference in differences])
     if device.type == "cuda":
         report.details += describe_fast_path(extractor, run)
@@ -93,7 +92,7 @@ def _check_gpu(extractor: Extractor, reference: Extractor, device: Device, clip:
 
 
 def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
-    if not extractor.streams or not extractor.streams[0].load_text_encoder:
+    if not extractor.vf_output_spec.has_text_encoder:
         return
     try:
         encode = TextEmbedder(extractor)
@@ -106,14 +105,10 @@ def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
     report.summary += f"; text → {embeddings.shape}"
 
 
-def _describe_shapes(features: Features) -> str:
-    return ", ".join(f"{key} {shape}" for key, shape in features.shapes.items())
-
-
 def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     streams = extractor.all_streams()
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
-    shapes = _describe_shapes(run.features)
+    shapes = ", ".join(f"{key} {shape}" for key, shape in run.features.shapes.items())
     if not streams:
         return shapes
     description = f"{models} → {shapes} with {extractor.vf_get_host(streams[0]).runner.runtime.name}"
@@ -137,18 +132,6 @@ def _resolve_model_option(feature: str, options: dict[str, str]) -> dict[str, st
         examples = card.shown if card and card.shown else family.list_models()
         model = examples[0]
     return settings if model is None else {**settings, setting: model}
-
-
-def _choose_clip_seconds(extractor: Extractor) -> float:
-    """Return a duration that gives every stream at least one window."""
-    if not extractor.streams:
-        return VIDEO_MODEL_SECONDS
-    if extractor.splitting is not None:
-        return SPLIT_AUDIO_SECONDS
-    if extractor.audio is not None:
-        return extractor.audio.size / extractor.audio.rate + 0.1  # a margin for the encoder's delay
-    frames = max(stream.frames_per_embedding for stream in extractor.streams)
-    return (frames + 1) / (getattr(extractor.settings, "extraction_fps", None) or FPS)
 
 
 def _write_clip(path: Path, seconds: float, *, speed: int = 1) -> None:

@@ -1,4 +1,4 @@
-"""The extraction pipeline. A source is decoded once, and each feature has its own `FeaturePipeline`:
+"""The pipeline of an extractor's streams. A source is decoded once, and each feature has its own `FeaturePipeline`:
 
     frames or audio → sample → preprocess → window → batch → model → timestamped embeddings
 
@@ -24,7 +24,7 @@ from ...errors import MediaError, failure_reason
 from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ...messages import AnyHint, Hint, Setting
 from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
-from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import Provenance
 from ...results import Features, LazyArrays, Prediction
 from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
@@ -47,6 +47,8 @@ from ..stream import (
     suggest_total,
 )
 from ..time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
+from .base import Pipeline, PositionCallback
+from .result_builder import ResultBuilder
 
 REPORT_EVERY_SECONDS = 0.1
 RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
@@ -54,9 +56,10 @@ HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header 
 MAX_REPORTED_EMBEDDINGS = 5
 
 
-class FeaturePipeline:
-    """Extracts one feature from one source: `push` every sample, then call `end` and `finish`.
+class FeaturePipeline(Pipeline):
+    """Computes the streams of one feature from decoded frames or audio.
 
+    Several pipelines can share a decoder: instead of calling `read`, `push` every sample and then call `end`.
     An error fails only this pipeline. It is stored in `error` and returned by `finish`.
 
     Attributes:
@@ -113,16 +116,17 @@ class FeaturePipeline:
                 self._poolers[stream.key] = SegmentPooler(
                     stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
                 )
-        self._first_frame_size: tuple[int, int] | None = None
-        self._is_transposed = False
+        self._builder = ResultBuilder(source, segmentation)
         self._last_end: Fraction | None = None  # of the latest sample, in seconds
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
-        self._source_metadata: SourceMetadata | None = None
         # Fail before decoding if the range clearly starts after the end. `end` checks again with the decoded end,
         # as the header may be missing or slightly wrong.
         if sampler.track.is_length_stated:
             self._check_start(sampler.track.end_seconds, tolerance_seconds=HEADER_TOLERANCE_SECONDS)
+
+    def read(self, on_progress: PositionCallback) -> None:
+        feed_pipelines(self._source, [self], on_progress)
 
     def push(self, sample: Frame | AudioChunk | MediaError) -> None:
         """Add the next sample of a track, or the error that ended the track."""
@@ -130,9 +134,7 @@ class FeaturePipeline:
             if isinstance(sample, MediaError):
                 raise sample
             self._last_end = sample.end_seconds
-            if self._first_frame_size is None and isinstance(sample, Frame):
-                self._first_frame_size = sample.size
-                self._is_transposed = sample.is_transposed
+            self._builder.note_sample(sample)
             if self.on_frame is not None and isinstance(sample, Frame):
                 self.on_frame(sample)
             self._append(self._processor.push(sample))
@@ -153,8 +155,7 @@ class FeaturePipeline:
         except Exception as error:
             self._fail(error)
         else:
-            self._fps = self.sampler.fps  # may read the source
-            self._source_metadata = self._describe_source()
+            self._describe_source()
 
     @property
     def num_steps(self) -> int:
@@ -163,14 +164,12 @@ class FeaturePipeline:
 
     @property
     def computed_share(self) -> float:
-        """The share of the samples so far that no longer wait for a model."""
         if self.error is not None or not self._has_model:
             return 1.0
         return self._window_counter.computed_share
 
     @property
     def is_ready(self) -> bool:
-        """Whether `finish` would return without waiting for a model."""
         return self.error is not None or self._processor.is_ready
 
     def finish(self) -> Features | Exception:
@@ -194,9 +193,8 @@ class FeaturePipeline:
         """
         count = min(map(len, self._spans.values())) - keep
         if count > 0 and all(check.has_passed for check in self._checks.values()):
-            if self._source_metadata is None:
-                self._fps = self.sampler.fps
-                self._source_metadata = self._describe_source()
+            if not self._builder.has_described_source:
+                self._describe_source()
             features = self._build_features(count)
             self._num_taken += count
             for spans in self._spans.values():
@@ -232,6 +230,10 @@ class FeaturePipeline:
             counts = self._processor.sample_counts
         dropped = sum(count_dropped_frames(self._streams, self.sampler, count) for count in counts)
         return dropped / max(1, sum(counts))
+
+    @property
+    def ignored_color_matrix(self) -> str:
+        return getattr(self.sampler.track, "ignored_matrix", "")  # only tracks of video files have this attribute
 
     def get_joiner(self, key: str) -> StepJoiner | None:
         """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
@@ -334,63 +336,71 @@ class FeaturePipeline:
         segment = self.sampler.segment
         return min((seconds for seconds in (end, segment.end) if seconds), default=segment.start)
 
-    def _describe_source(self) -> SourceMetadata:
+    def _describe_source(self) -> None:
+        """Record what the result needs from the source, which must still be open."""
+        self._fps = self.sampler.fps  # may read the source
         tracks = self.sampler.tracks or [self.sampler.track]  # silence is not decoded
-        metadata = SourceMetadata.from_tracks(self._source, tracks, self._first_frame_size)
-        metadata = replace(metadata, transposed=self._is_transposed or None)
-        if self.segmentation is not None:
-            segments = [
-                [float(segment.start), float(segment.end or self._last_end or segment.start)]
-                for segment in self.segmentation.segments
-            ]
-            return replace(metadata, segments=segments, range_rule=RANGE_RULE_VERSION)
-        return metadata if self._source.segment is None else replace(metadata, range_rule=RANGE_RULE_VERSION)
+        self._builder.describe_source(tracks, decoded_end=self._last_end or Fraction(0))
 
     def _build_features(self, count: int | None = None) -> Features:
         """Return the first `count` time steps, by default all."""
-        assert self._source_metadata is not None
-        streams = self._streams
-        values = LazyArrays(
-            {
-                output.key: self._finish_values(output, count or len(self._spans[stream.key]))
-                for stream in streams
-                for output in list_outputs([stream])
-            }
-        )
-        spans = self._spans[streams[0].key][:count]  # all streams have the same timestamps
-        steps = streams[0].steps
-        fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
-        pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
-        if self.sampler.step_grid is not None:
-            fps = self.sampler.step_grid.steps_per_second
-            pads = False
-        shapes = {key: list(array.shape) for key, array in values.items()}
-        runtimes = {stream.key: self._get_host(stream).runner.runtime.name for stream in flatten_streams(streams)}
-        predictions = {
-            list_outputs([stream])[0].key: self._list_predictions(stream)[:count]
-            for stream in streams
-            if stream.labels is not None
-        }
-        scales = {
-            key: buffer.take_scales(len(spans))
-            for key, buffer in self._buffers.items()
-            if isinstance(buffer, QuantizingBuffer)
-        }
-        has_texts = streams[0].has_texts or (self.segmentation is not None and self.segmentation.texts is not None)
-        languages = Counter(span.language for span in spans if span.language).most_common()
-        source = replace(self._source_metadata, languages=[language for language, _ in languages] or None)
-        return Features(
-            values=values,
+        values = {}
+        predictions = {}
+        for stream in self._streams:
+            outputs = list_outputs([stream])
+            for output in outputs:
+                values[output.key] = self._finish_values(output, count or len(self._spans[stream.key]))
+            if stream.labels is not None:
+                predictions[outputs[0].key] = self._list_predictions(stream)[:count]
+        spans = self._spans[self._streams[0].key][:count]  # all streams have the same timestamps
+        return self._builder.build(
+            LazyArrays(values),
             start_seconds=np.array([float(span.seconds) for span in spans]),
             end_seconds=np.array([float(span.end_seconds) for span in spans]),
-            fps=float(fps),
-            padded_frames=np.array([span.padding for span in spans], np.int64) if pads else None,
-            predictions=predictions or None,
-            record=OutputMetadata(self._provenance, source, shapes, runtimes).as_json(),
-            scales=scales or None,
-            texts=[span.text for span in spans] if has_texts else None,
-            warnings=tuple(map(str, self._source.warnings.texts())),
+            provenance=self._provenance,
+            runtimes=self._get_runtime_names(),
+            scales=self._take_scales(len(spans)),
+            texts=self._list_texts(spans),
+            fps=float(self._get_output_fps()),
+            padded_frames=self._count_padded_frames(spans),
+            predictions=predictions,
+            languages=_list_languages(spans),
         )
+
+    def _get_runtime_names(self) -> dict[str, str]:
+        return {stream.key: self._get_host(stream).runner.runtime.name for stream in flatten_streams(self._streams)}
+
+    def _take_scales(self, count: int) -> dict[str, Array]:
+        """Return the scales of the first `count` time steps, for each output that is quantized to int8."""
+        scales = {}
+        for key, buffer in self._buffers.items():
+            if isinstance(buffer, QuantizingBuffer):
+                scales[key] = buffer.take_scales(count)
+        return scales
+
+    def _list_texts(self, spans: Sequence[EmbeddingSpan]) -> list[str] | None:
+        has_sentences = self.segmentation is not None and self.segmentation.texts is not None
+        if self._streams[0].has_texts or has_sentences:
+            return [span.text for span in spans]
+        return None
+
+    def _get_output_fps(self) -> Fraction:
+        """Return the rate of the time steps if the settings or the model fix it, or else the sampling rate."""
+        if self.sampler.step_grid is not None:
+            return self.sampler.step_grid.steps_per_second
+        steps = self._streams[0].steps
+        if steps is not None and steps.seconds:
+            return 1 / steps.seconds
+        return self._fps
+
+    def _count_padded_frames(self, spans: Sequence[EmbeddingSpan]) -> Array | None:
+        """Return the number of padded frames in each time step, or None if these settings never pad."""
+        if self.sampler.step_grid is not None:
+            return None
+        pads_windows = any(stream.window.tail != "drop" and not stream.join for stream in self._streams)
+        if self.sampler.pads_tail or pads_windows:
+            return np.array([span.padding for span in spans], np.int64)
+        return None
 
     def _list_predictions(self, stream: Stream) -> list[Prediction]:
         spans = self._spans[stream.key]
@@ -461,6 +471,12 @@ class FiniteCheck:
         return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
 
 
+def _list_languages(spans: Sequence[EmbeddingSpan]) -> list[str]:
+    """Return the spoken languages, most frequent first."""
+    counts = Counter(span.language for span in spans if span.language)
+    return [language for language, _ in counts.most_common()]
+
+
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
     """Return the buffer for a stream's embeddings: on disk if they may be large, or else in memory."""
     quantize = quantize and stream.key not in stream.vf_integer_dtypes
@@ -470,7 +486,7 @@ def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBu
 
 
 def feed_pipelines(
-    source: MediaSource, pipelines: Sequence[FeaturePipeline], on_progress: Callable[[float], object] = lambda _: None
+    source: MediaSource, pipelines: Sequence[FeaturePipeline], on_progress: PositionCallback = lambda _: None
 ) -> None:
     """Decode a source once and push its samples to every pipeline, for as long as any of them needs more.
 
@@ -484,7 +500,7 @@ def feed_pipelines(
 def iter_feeding(
     source: MediaSource,
     pipelines: Sequence[FeaturePipeline],
-    on_progress: Callable[[float], object] = lambda _: None,
+    on_progress: PositionCallback = lambda _: None,
     read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
 ) -> Generator[None, None, None]:
     """Like `feed_pipelines`, but pause after each sample. The source's samples pass through `read`."""

@@ -1,40 +1,28 @@
-"""The extractor and the pipeline of a `VideoModel`. In a run, reading is one video ahead of computing:
-
-decoding thread    read a | read b    | write a, read c | write b …
-compute thread            | compute a | compute b       | compute c …
-"""
+"""The extractor of a `VideoModel`: it loads the user's model, and calls the user's methods for a `VideoPipeline`."""
 
 from __future__ import annotations
 
 import inspect
 import logging
-import math
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
+from dataclasses import dataclass, field
+from functools import cached_property
 from operator import methodcaller
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
 from ...inputs.row_columns import RowColumns
-from ...media import Frame, MediaSource, ReadOptions, Track
+from ...media import MediaSource, ReadOptions, Track
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video_reader import VideoReader
 from ...messages import Message
 from ...outputs.provenance import (
-    OWN_CODE_RUNTIME,
-    RANGE_RULE_VERSION,
-    OutputMetadata,
     Provenance,
-    SourceMetadata,
     WeightsMetadata,
 )
 from ...results import Features
@@ -46,14 +34,14 @@ from ...settings.shared import get_shared
 from ...settings.video_model_settings import VideoModelSettings
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
-from ..extractor import Extractor
+from ..extractor import Extractor, run_or_raise
+from ..output_spec import OutputSpec, UndeclaredOutputSpec
+from ..pipelines.base import Pipeline, PipelineContext
+from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
-from .computed_steps import ComputedSteps
 
 log = logging.getLogger(__name__)
-
-POLL_SECONDS = 0.2
 
 
 class VideoFunctions(Protocol):
@@ -139,14 +127,24 @@ class VideoExtractor(Extractor):
             sampler.track = source.sound_track(self._read_options)
         return sampler
 
-    def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
-        self.ensure_loaded()
-        shots = None if self.segmenter is None else self.segmenter.vf_run(source, None)
-        if isinstance(shots, Exception):
-            return shots
-        pipeline = VideoPipeline(self, source, cells, shots)
-        pipeline.read()
-        return pipeline.finish()
+    @property
+    def vf_output_spec(self) -> OutputSpec:
+        return UndeclaredOutputSpec(self)
+
+    def vf_create_pipeline(
+        self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
+    ) -> Pipeline:
+        return VideoPipeline(self, source, context, self.create_segmentation(source, shots))
+
+    def vf_find_need_for_length(self) -> str:
+        return self.name  # `read` may ask for any frame
+
+    def vf_iter_pieces(
+        self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
+    ) -> Generator[Features, None, None]:
+        with source:
+            features = run_or_raise(self, source, cells)
+        yield features
 
     def create_reader(
         self, source: MediaSource, segment: Segment, columns: RowColumns, on_sample: Callable[[Track, Any], object]
@@ -169,178 +167,6 @@ class VideoExtractor(Extractor):
     def call_compute(self, inputs: Any, location: str) -> Any:
         with timed("network"), _using_torch(self._device, computes=True):
             return _call(self.functions.compute, self.model, inputs, location=location)
-
-
-class ComputeThread:
-    """Runs one `compute` at a time. It is not an inference thread: those serve the built-in models that it may call."""
-
-    def __init__(self) -> None:
-        self._executor = ThreadPoolExecutor(1, "compute")
-        self._latest: Future[ComputedSteps] | None = None
-
-    def submit(self, compute: Callable[[], ComputedSteps]) -> Future[ComputedSteps]:
-        """Wait for the previous call first, so that no more than two inputs are in memory."""
-        self.wait()
-        self._latest = self._executor.submit(compute)
-        return self._latest
-
-    def wait(self) -> None:
-        while self._latest is not None and not self._latest.done():
-            raise_if_stopped()
-            wait([self._latest], POLL_SECONDS)
-        self._latest = None
-
-
-_overlapping_thread: ContextVar[ComputeThread | None] = ContextVar("overlapping_thread", default=None)
-
-
-def wait_for_previous_compute() -> None:
-    """Within `read`, wait until the previous video or segment is computed. Elsewhere, do nothing."""
-    thread = _overlapping_thread.get()
-    if thread is not None:
-        thread.wait()
-
-
-class VideoPipeline:
-    """Extracts one source: call `read` while it is open, and then `finish`, which returns any error.
-
-    Args:
-        cells: The other cells of the video's row.
-        shots: The result of the extractor's `segmenter`.
-        thread: By default, `read` also computes.
-    """
-
-    dropped_share = 0.0
-
-    def __init__(
-        self,
-        extractor: VideoExtractor,
-        source: MediaSource,
-        cells: Mapping[str, Any] | None,
-        shots: Features | ShotFollower | None,
-        thread: ComputeThread | None = None,
-    ) -> None:
-        self._extractor = extractor
-        self._source = source
-        self._columns = RowColumns(cells)
-        self._thread = thread
-        self._segmentation = extractor.create_segmentation(source, shots)
-        self._segments = [source.segment or Segment()] if self._segmentation is None else self._segmentation.segments
-        self._tracks = [extractor.track(source)]
-        self._frame_size: tuple[int, int] | None = None
-        self._is_transposed = False
-        self._results: list[Future[ComputedSteps]] = []  # one per segment
-        self._is_streamed = False  # `compute` reads the frames, and so needs the open video
-        self._source_metadata: SourceMetadata | None = None
-        self._error: Exception | None = None
-
-    def read(self, on_progress: Callable[[float], object] = lambda seconds: None) -> None:
-        try:
-            for segment in self._segments:
-                self._read_segment(segment, on_progress)
-            self._source_metadata = self._describe_source()
-        except Exception as error:
-            self._error = error
-
-    @property
-    def computed_share(self) -> float:
-        """The share of the frames so far that no longer wait for `compute`."""
-        if self._error is not None or self._is_streamed:
-            return 1.0
-        if not self._results:
-            return 0.0
-        num_pending = 0 if self._results[-1].done() else 1  # segments are computed one at a time
-        return 1 - num_pending / len(self._results)
-
-    @property
-    def is_ready(self) -> bool:
-        return all(result.done() for result in self._results)
-
-    def finish(self) -> Features | Exception:
-        if self._error is not None:
-            return self._error
-        try:
-            return self._build_features([result.result() for result in self._results])
-        except Exception as error:
-            return error
-
-    def cancel(self) -> None:
-        """A running `compute` cannot be stopped. Drop its result, or its error, whose traceback holds the frames."""
-        self._results = []
-        self._error = None
-
-    def _read_segment(self, segment: Segment, on_progress: Callable[[float], object]) -> None:
-        on_sample = partial(self._note_sample, on_progress)
-        with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
-            start = video.start_seconds
-            end = video.end_seconds
-            token = _overlapping_thread.set(self._thread)
-            try:
-                inputs = self._extractor.call_read(video, self._source.location)
-            finally:
-                _overlapping_thread.reset(token)
-            compute = partial(self._compute, inputs, segment, start, end)
-            self._is_streamed = isinstance(inputs, Iterator | VideoReader)
-            if self._thread is None or self._is_streamed:
-                self._results.append(self._compute_now(compute))
-            else:
-                self._results.append(self._thread.submit(compute))
-        on_progress(end)
-
-    def _compute_now(self, compute: Callable[[], ComputedSteps]) -> Future[ComputedSteps]:
-        if self._thread is not None:
-            self._thread.wait()
-        result: Future[ComputedSteps] = Future()
-        result.set_result(compute())
-        return result
-
-    def _compute(self, inputs: Any, segment: Segment, start: float, end: float) -> ComputedSteps:
-        result = self._extractor.call_compute(inputs, self._source.location)
-        steps = ComputedSteps.from_result(result, self._extractor.feature, start, end)
-        steps.check_not_before(segment)
-        return steps
-
-    def _note_sample(self, on_progress: Callable[[float], object], track: Track, sample: Any) -> None:
-        if track not in self._tracks:
-            self._tracks.append(track)
-        if self._frame_size is None and isinstance(sample, Frame):
-            self._frame_size = sample.size
-            self._is_transposed = sample.is_transposed
-        on_progress(float(sample.seconds))
-
-    def _describe_source(self) -> SourceMetadata:
-        metadata = SourceMetadata.from_tracks(self._source, self._tracks, self._frame_size)
-        segments = None
-        if self._segmentation is not None:
-            end = metadata.duration_seconds
-            segments = [[float(one.start), float(one.end or end or one.start)] for one in self._segments]
-        range_rule = None if segments is None and self._source.segment is None else RANGE_RULE_VERSION
-        return replace(metadata, transposed=self._is_transposed or None, segments=segments, range_rule=range_rule)
-
-    def _build_features(self, parts: list[ComputedSteps]) -> Features:
-        assert self._source_metadata is not None
-        extractor = self._extractor
-        self._source.warnings.finish()
-        steps = ComputedSteps.concatenate(parts, extractor.feature)
-        values, scales = steps.convert(extractor.settings.dtype)
-        texts: list[str] | None = None
-        if self._segmentation is not None and self._segmentation.texts is not None:
-            texts = []
-            for segment, part in zip(self._segments, parts, strict=True):
-                texts += [self._segmentation.texts[segment]] * len(part.start_seconds)
-        source = replace(self._source_metadata, columns=self._columns.hash_read_cells() or None)
-        shapes = {key: list(array.shape) for key, array in values.items()}
-        metadata = OutputMetadata(extractor.provenance(), source, shapes, {extractor.feature: OWN_CODE_RUNTIME})
-        return Features(
-            values=values,
-            start_seconds=steps.start_seconds,
-            end_seconds=steps.end_seconds,
-            fps=float(source.fps or source.sample_rate or math.nan),
-            record=metadata.as_json(),
-            scales=scales or None,
-            texts=texts,
-            warnings=tuple(map(str, self._source.warnings.texts())),
-        )
 
 
 def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:

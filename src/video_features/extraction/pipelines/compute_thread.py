@@ -1,0 +1,62 @@
+"""Lets a `VideoModel` compute one video while the next video is read:
+
+decoding thread    read a | read b    | write a, read c | write b …
+compute thread            | compute a | compute b       | compute c …
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+from ..._utils.signals import raise_if_stopped
+
+POLL_SECONDS = 0.2
+
+Result = TypeVar("Result")
+
+
+class ComputeThread:
+    """Runs one `compute` at a time.
+
+    The inference threads cannot do this, because they must stay free for the built-in models that `compute` may call.
+    """
+
+    def __init__(self) -> None:
+        self._executor = ThreadPoolExecutor(1, "compute")
+        self._latest: Future[Any] | None = None
+
+    def submit(self, compute: Callable[[], Result]) -> Future[Result]:
+        """Wait for the previous call first, so that no more than two inputs are in memory."""
+        self.wait()
+        self._latest = self._executor.submit(compute)
+        return self._latest
+
+    def wait(self) -> None:
+        while self._latest is not None and not self._latest.done():
+            raise_if_stopped()
+            wait([self._latest], POLL_SECONDS)
+        self._latest = None
+
+
+_overlapping_thread: ContextVar[ComputeThread | None] = ContextVar("overlapping_thread", default=None)
+
+
+@contextmanager
+def reading_ahead_of(thread: ComputeThread | None) -> Iterator[None]:
+    """Within the block, `wait_for_previous_compute` waits for this thread."""
+    token = _overlapping_thread.set(thread)
+    try:
+        yield
+    finally:
+        _overlapping_thread.reset(token)
+
+
+def wait_for_previous_compute() -> None:
+    """Within `read`, wait until the previous video or segment is computed. Elsewhere, do nothing."""
+    thread = _overlapping_thread.get()
+    if thread is not None:
+        thread.wait()

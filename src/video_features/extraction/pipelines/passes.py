@@ -1,0 +1,154 @@
+"""Plans and runs the decoding passes over one source.
+
+Features share one pass, unless they need the shots or the sentences of the source first. For example:
+
+    first pass       shots, speech, resnet      not segmented, or segmented by a table
+                     └ clip, segments=shots     follows the shot detector a few hundred frames behind
+    shots pass       vggish, segments=shots     cannot follow, because the detector decodes no audio
+    speech pass      r21d, segments=sentences
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from ...media import MediaSource
+from ...results import Features
+from ...results.vectors import SEGMENTING_FEATURES, SHOTS
+from ..segments.shot_follower import ShotFollower
+from .base import Pipeline
+from .feature_pipeline import FeaturePipeline, feed_pipelines
+
+if TYPE_CHECKING:
+    from ..extractor import Extractor
+
+FIRST_PASS = ""  # the key of any other pass is the feature that supplies its segments
+
+PipelineFactory = Callable[["Extractor", Features | ShotFollower | None], Pipeline | None]
+
+
+@dataclass
+class DecodingPass:
+    """The progress of one pass over a source.
+
+    Attributes:
+        names: The extractors that get the frames or audio of this pass.
+        read_seconds: How much of the source this pass has decoded.
+    """
+
+    names: list[str] = field(default_factory=list)
+    read_seconds: float = 0.0
+
+
+class SegmentedGroup(NamedTuple):
+    """The extractors that take their segments from the same segmenter."""
+
+    segments: str  # the value of their setting: "shots" or "sentences"
+    segmenter: Extractor
+    extractors: list[Extractor]
+
+
+def group_by_pass(extractors: Sequence[Extractor]) -> dict[str, list[Extractor]]:
+    """Group extractors by the feature that supplies their segments. All other extractors have the key FIRST_PASS."""
+    groups: dict[str, list[Extractor]] = {}
+    for extractor in extractors:
+        key = FIRST_PASS if extractor.segmenter is None else extractor.segmenter.feature
+        groups.setdefault(key, []).append(extractor)
+    return groups
+
+
+class PassPlanner:
+    """Reads a source for several extractors, in as few passes as possible.
+
+    Call `read_first_pass`. Then, for each of `iter_segmented_groups`, give the result of the group's segmenter to
+    `read_segments`. The caller keeps the pipelines that `create_pipeline` returns, and finishes them.
+
+    Args:
+        extractors: The extractors to run, including the segmenters whose results are not known yet.
+        create_pipeline: Takes an extractor and its shots or sentences. Returns None if the extractor cannot start.
+        on_progress: Called with the key of the current pass, and the position in the source in seconds.
+
+    Attributes:
+        passes: The planned passes, by their keys in `group_by_pass`.
+    """
+
+    def __init__(
+        self,
+        source: MediaSource,
+        extractors: Sequence[Extractor],
+        create_pipeline: PipelineFactory,
+        on_progress: Callable[[str, float], object] = lambda key, seconds: None,
+    ) -> None:
+        self._source = source
+        self._create_pipeline = create_pipeline
+        self._on_progress = on_progress
+        self._groups = group_by_pass(extractors)
+        self.passes = {key: DecodingPass() for key in self._groups}
+        self._waiting = dict(self._groups)  # the extractors whose pipelines have not been created yet
+        self._detector: FeaturePipeline | None = None  # the pipeline that detects shots, unless they are already saved
+        self._first_pipelines = self._start_pass(FIRST_PASS, None)
+        self._follower = ShotFollower(source, self._detector)
+        if SHOTS in self._groups:
+            self._fuse_with_shot_detection()
+
+    def read_first_pass(self) -> None:
+        """Raises MediaError if the source cannot be read."""
+        self._read(FIRST_PASS, self._first_pipelines)
+
+    def iter_segmented_groups(self) -> Iterator[SegmentedGroup]:
+        """Yield the group that needs shots first, because `speech` itself may be segmented by shots."""
+        for segments, feature in SEGMENTING_FEATURES.items():
+            if feature in self._groups:
+                extractors = self._groups[feature]
+                assert extractors[0].segmenter is not None
+                yield SegmentedGroup(segments, extractors[0].segmenter, extractors)
+
+    def read_segments(self, group: SegmentedGroup, segmenter_result: Features | None) -> None:
+        """Finish reading the source for a group of extractors, now that their shots or sentences are known."""
+        key = group.segmenter.feature
+        if key == SHOTS and self._follower.pipelines:
+            assert segmenter_result is not None
+            self._follower.finish(segmenter_result, partial(self._on_progress, FIRST_PASS))
+        self._read(key, self._start_pass(key, segmenter_result))
+
+    def _start_pass(self, key: str, segmenter_result: Features | None) -> list[Pipeline]:
+        """Create the pipelines of the extractors that wait for a pass."""
+        pipelines = []
+        for extractor in self._waiting.pop(key, []):
+            pipeline = self._create_pipeline(extractor, segmenter_result)
+            if pipeline is None:
+                continue
+            pipelines.append(pipeline)
+            self.passes[key].names.append(extractor.name)
+            if extractor.name == SHOTS and isinstance(pipeline, FeaturePipeline):
+                self._detector = pipeline
+        return pipelines
+
+    def _fuse_with_shot_detection(self) -> None:
+        """Move the extractors that can follow the shot detector into the first pass. Drop the shots pass if all can."""
+        waiting = []
+        for extractor in self._groups[SHOTS]:
+            if not extractor.can_follow(self._follower, self._source):
+                waiting.append(extractor)
+                continue
+            pipeline = self._create_pipeline(extractor, self._follower)
+            if pipeline is not None:
+                assert isinstance(pipeline, FeaturePipeline)
+                self._follower.add(pipeline)
+                self.passes[FIRST_PASS].names.append(extractor.name)
+        self._waiting[SHOTS] = waiting
+        if not waiting:
+            del self.passes[SHOTS]
+
+    def _read(self, key: str, pipelines: Sequence[Pipeline]) -> None:
+        """Decode the source once for all pipelines that can share a decoder, and then let each other pipeline read."""
+        on_progress = partial(self._on_progress, key)
+        sharing = [pipeline for pipeline in pipelines if isinstance(pipeline, FeaturePipeline)]
+        if sharing:
+            feed_pipelines(self._source, sharing, on_progress)
+        for pipeline in pipelines:
+            if pipeline not in sharing:
+                pipeline.read(on_progress)

@@ -1,0 +1,100 @@
+"""Assembles the `Features` of a pipeline, with their metadata."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from fractions import Fraction
+
+from ...media import Frame, MediaSource, Track
+from ...outputs.buffers import Array
+from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
+from ...results import Features, Prediction
+from ..segments.segmentation import Segmentation
+
+
+class ResultBuilder:
+    """Records facts about a source while it is open, because it may be closed before the embeddings are complete.
+
+    Call `note_sample` while decoding, then `describe_source`, and then `build`.
+    """
+
+    def __init__(self, source: MediaSource, segmentation: Segmentation | None) -> None:
+        self._source = source
+        self._segmentation = segmentation
+        self._frame_size: tuple[int, int] | None = None
+        self._is_transposed = False
+        self._source_metadata: SourceMetadata | None = None
+
+    def note_sample(self, sample: object) -> None:
+        """Record the size and orientation of the first frame."""
+        if self._frame_size is None and isinstance(sample, Frame):
+            self._frame_size = sample.size
+            self._is_transposed = sample.is_transposed
+
+    @property
+    def has_described_source(self) -> bool:
+        return self._source_metadata is not None
+
+    def describe_source(self, tracks: Sequence[Track], decoded_end: Fraction | None = None) -> None:
+        """Record the metadata of the source, which must still be open.
+
+        Args:
+            tracks: The tracks that were decoded.
+            decoded_end: The end, in seconds, to record for open-ended segments. By default, the source's duration.
+        """
+        metadata = SourceMetadata.from_tracks(self._source, tracks, self._frame_size)
+        metadata = replace(metadata, transposed=self._is_transposed or None)
+        if self._segmentation is not None:
+            source_end = metadata.duration_seconds if decoded_end is None else decoded_end
+            segments = []
+            for segment in self._segmentation.segments:
+                end = segment.end or source_end or segment.start
+                segments.append([float(segment.start), float(end)])
+            metadata = replace(metadata, segments=segments)
+        if self._segmentation is not None or self._source.segment is not None:
+            metadata = replace(metadata, range_rule=RANGE_RULE_VERSION)
+        self._source_metadata = metadata
+
+    def build(
+        self,
+        values: Mapping[str, Array],
+        *,
+        start_seconds: Array,
+        end_seconds: Array,
+        provenance: Provenance,
+        runtimes: dict[str, str],
+        scales: dict[str, Array],
+        texts: list[str] | None,
+        fps: float | None = None,
+        padded_frames: Array | None = None,
+        predictions: dict[str, list[Prediction]] | None = None,
+        languages: list[str] | None = None,
+        cell_hashes: dict[str, str] | None = None,
+    ) -> Features:
+        """Return the features with their metadata and the source's warnings. Most arguments are fields of `Features`.
+
+        Args:
+            runtimes: The name of the runtime that ran each model.
+            fps: By default, the frame rate of the source, or the sample rate of an audio file.
+            languages: The spoken languages, most frequent first.
+            cell_hashes: The hash of each cell of the input table that the model has read, by column.
+        """
+        assert self._source_metadata is not None
+        source = replace(self._source_metadata, languages=languages or None, columns=cell_hashes or None)
+        if fps is None:
+            fps = float(source.fps or source.sample_rate or math.nan)
+        shapes = {key: list(array.shape) for key, array in values.items()}
+        return Features(
+            values=values,
+            start_seconds=start_seconds,
+            end_seconds=end_seconds,
+            fps=fps,
+            padded_frames=padded_frames,
+            predictions=predictions or None,
+            record=OutputMetadata(provenance, source, shapes, runtimes).as_json(),
+            scales=scales or None,
+            texts=texts,
+            warnings=tuple(map(str, self._source.warnings.texts())),
+        )

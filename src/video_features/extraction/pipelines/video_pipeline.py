@@ -1,0 +1,143 @@
+"""The pipeline of a `VideoModel`, whose own code reads the frames and computes the outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from ...inputs.row_columns import RowColumns
+from ...media import MediaSource, Track
+from ...media.timeline.segments import Segment
+from ...media.video_reader import VideoReader
+from ...outputs.provenance import (
+    OWN_CODE_RUNTIME,
+)
+from ...results import Features
+from ..segments.segmentation import Segmentation
+from ..whole_video.computed_steps import ComputedSteps
+from .base import Pipeline, PipelineContext, PositionCallback
+from .compute_thread import reading_ahead_of
+from .result_builder import ResultBuilder
+
+if TYPE_CHECKING:
+    from ..whole_video.video_extractor import VideoExtractor
+
+
+class VideoPipeline(Pipeline):
+    """Calls a `VideoModel`'s `read` and `compute` once for the source, or once for each of its segments."""
+
+    def __init__(
+        self,
+        extractor: VideoExtractor,
+        source: MediaSource,
+        context: PipelineContext,
+        segmentation: Segmentation | None,
+    ) -> None:
+        self._extractor = extractor
+        self._source = source
+        self._columns = RowColumns(context.cells)
+        self._thread = context.compute_thread
+        self._segmentation = segmentation
+        self._segments = [source.segment or Segment()] if segmentation is None else segmentation.segments
+        self._tracks = [extractor.track(source)]
+        self._builder = ResultBuilder(source, segmentation)
+        self._results: list[Future[ComputedSteps]] = []  # one per segment
+        self._is_streamed = False  # `compute` reads the frames, and so needs the open video
+        self._error: Exception | None = None
+
+    def read(self, on_progress: PositionCallback) -> None:
+        try:
+            for segment in self._segments:
+                self._read_segment(segment, on_progress)
+            self._builder.describe_source(self._tracks)
+        except Exception as error:
+            self._error = error
+
+    @property
+    def computed_share(self) -> float:
+        if self._error is not None or self._is_streamed:
+            return 1.0
+        if not self._results:
+            return 0.0
+        num_pending = 0 if self._results[-1].done() else 1  # segments are computed one at a time
+        return 1 - num_pending / len(self._results)
+
+    @property
+    def is_ready(self) -> bool:
+        return all(result.done() for result in self._results)
+
+    def finish(self) -> Features | Exception:
+        if self._error is not None:
+            return self._error
+        try:
+            return self._build_features([result.result() for result in self._results])
+        except Exception as error:
+            return error
+
+    def cancel(self) -> None:
+        """A running `compute` cannot be stopped. Drop its result, or its error, whose traceback holds the frames."""
+        self._results = []
+        self._error = None
+
+    def _read_segment(self, segment: Segment, on_progress: PositionCallback) -> None:
+        """Read one segment, and start computing it. If `read` returns lazy inputs, compute before the reader closes."""
+        on_sample = partial(self._note_sample, on_progress)
+        with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
+            start = video.start_seconds
+            end = video.end_seconds
+            with reading_ahead_of(self._thread):
+                inputs = self._extractor.call_read(video, self._source.location)
+            compute = partial(self._compute, inputs, segment, start, end)
+            self._is_streamed = isinstance(inputs, Iterator | VideoReader)
+            if self._thread is None or self._is_streamed:
+                self._results.append(self._compute_now(compute))
+            else:
+                self._results.append(self._thread.submit(compute))
+        on_progress(end)
+
+    def _compute_now(self, compute: Callable[[], ComputedSteps]) -> Future[ComputedSteps]:
+        if self._thread is not None:
+            self._thread.wait()
+        result: Future[ComputedSteps] = Future()
+        result.set_result(compute())
+        return result
+
+    def _compute(self, inputs: Any, segment: Segment, start: float, end: float) -> ComputedSteps:
+        result = self._extractor.call_compute(inputs, self._source.location)
+        steps = ComputedSteps.from_result(result, self._extractor.feature, start, end)
+        steps.check_not_before(segment)
+        return steps
+
+    def _note_sample(self, on_progress: PositionCallback, track: Track, sample: Any) -> None:
+        if track not in self._tracks:
+            self._tracks.append(track)
+        self._builder.note_sample(sample)
+        on_progress(float(sample.seconds))
+
+    def _build_features(self, parts: list[ComputedSteps]) -> Features:
+        """Join the results of the segments, and convert them to the requested dtype."""
+        extractor = self._extractor
+        self._source.warnings.finish()
+        steps = ComputedSteps.concatenate(parts, extractor.feature)
+        values, scales = steps.convert(extractor.settings.dtype)
+        return self._builder.build(
+            values,
+            start_seconds=steps.start_seconds,
+            end_seconds=steps.end_seconds,
+            provenance=extractor.provenance(),
+            runtimes={extractor.feature: OWN_CODE_RUNTIME},
+            scales=scales,
+            texts=self._list_texts(parts),
+            cell_hashes=self._columns.hash_read_cells(),
+        )
+
+    def _list_texts(self, parts: list[ComputedSteps]) -> list[str] | None:
+        """If the segments are sentences, return the sentence of each time step."""
+        if self._segmentation is None or self._segmentation.texts is None:
+            return None
+        texts = []
+        for segment, part in zip(self._segments, parts, strict=True):
+            texts += [self._segmentation.texts[segment]] * len(part.start_seconds)
+        return texts
