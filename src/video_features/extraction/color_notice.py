@@ -1,4 +1,4 @@
-"""The one line with which a run or a loaded extractor reports that its colors are not those of other decoders."""
+"""The warning that a video's color tag is ignored, so that its colors differ from what other decoders produce."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ log = logging.getLogger(__name__)
 
 
 class ColorNotice:
-    """Warns at the first video whose color tag is ignored. The video is intact, so this is none of its `warnings`."""
+    """Warns once per run or loaded extractor, at the first video whose color tag is ignored.
+
+    The video is intact, so the message is not added to the video's own `warnings`.
+    """
 
     def __init__(self) -> None:
         self._has_warned = False

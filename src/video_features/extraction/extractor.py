@@ -80,7 +80,7 @@ class SegmentProvider(Protocol):
     name: str  # stored in the metadata; changes with the content
 
     def get_segments(self, source: MediaSource) -> Sequence[Segment]:
-        """Raises MediaError if there are none."""
+        """Return the segments of a source. Raises MediaError if the source has none."""
 
 
 @dataclass(frozen=True)
@@ -147,7 +147,7 @@ class Extractor:
     # For audio models whose windows depend on the content. `audio` is then the longest window.
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", repr=False, compare=False)
-    # What it was built from. `settings` adds defaults, and names a checkpoint folder without its path.
+    # The settings as requested. In contrast, `settings` adds defaults, and names a checkpoint folder without its path.
     requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
     # What the setting `fast` changes, or would change.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
@@ -206,7 +206,7 @@ class Extractor:
             SettingsError: The streams do not support the settings.
         """
         extractor = copy_with(self, changes)
-        extractor._models = replace(self._models, loader=None)  # it would restore the original
+        extractor._models = replace(self._models, loader=None)  # the loader would restore the original
         extractor.__check_settings()
         return extractor
 
@@ -254,7 +254,7 @@ class Extractor:
         if not device.is_provisional or not self.all_streams():
             return self._load_models(device)
         self.placement(device)  # report invalid settings before the comparison
-        use_all_cores()  # the comparison would otherwise fix their number
+        use_all_cores()  # the comparison would otherwise fix the number of threads
         fault = self._find_device_fault(device)
         if fault is None:
             try:
@@ -273,6 +273,7 @@ class Extractor:
         return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=count_test_samples(self))
 
     def _load_models(self, device: Device) -> Extractor:
+        """Load the model of each stream onto the device, start warming the models up, and record their placement."""
         placement = self.placement(device)
         if is_fast(self.settings):
             log.info(Message("{}: {}", self.name, self.fast_choices.describe(device)))
@@ -302,7 +303,7 @@ class Extractor:
         return host
 
     def __get_load_options(self, stream: Stream) -> LoadOptions:
-        # If the user replaces only some of a feature's checkpoints, the key is meant for those.
+        # If the user replaces only some of a feature's checkpoints, `weights_key` applies to the replacements.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
         modules = get_shared(self.settings, "modules")
         return LoadOptions(
@@ -379,8 +380,8 @@ class Extractor:
     ) -> Generator[Features, None, None]:
         """Yield the features of one video in pieces, while it is read. Leaving the loop stops the work.
 
-        The arguments are those of `extract`. A generator of frames or a pipe may be endless. It is read in another
-        thread, a few frames ahead, and each frame is copied.
+        It takes the same arguments as `extract`. A generator of frames or a pipe may be endless. Such a source is read
+        in another thread, a few frames ahead, and each frame is copied.
 
         Yields:
             One or more consecutive time steps. Joined together, they are the result of `extract`.
@@ -510,6 +511,16 @@ class Extractor:
             get_weights: Replaces `describe_weights`, which may download them.
         """
         weights = (get_weights or Extractor.describe_weights)(self)
+        settings = self.__describe_settings(get_weights)
+        fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
+        slots = {stream.key: stream.vf_model_slot for stream in self.streams}
+        signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
+        return Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+
+    def __describe_settings(
+        self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None
+    ) -> dict[str, Any]:
+        """Return the settings for the metadata, with the actual precision and the settings of the segmenter."""
         settings = get_recorded_settings(self.settings)
         for name in list_unused_settings(self.settings):
             settings.pop(name, None)
@@ -527,10 +538,7 @@ class Extractor:
                 settings["per"] = "shot" if reduction == "mean" else "shot-middle"
             compared = self.segmenter.provenance(get_weights).get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
-        fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
-        slots = {stream.key: stream.vf_model_slot for stream in self.streams}
-        signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
-        return Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+        return settings
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         """Return the checkpoint of each stream, by key."""
@@ -631,7 +639,7 @@ def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, 
 
 
 def _needs_middle(extractor: Extractor) -> bool:
-    """Return whether a segment's embedding is that of its middle."""
+    """Return whether each segment is represented by the embedding at its middle."""
     _, reduction = get_segmentation_settings(extractor.settings)
     return reduction == "middle"
 

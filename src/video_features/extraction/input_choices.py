@@ -33,13 +33,17 @@ def _has_windows(streams: Sequence[Stream]) -> bool:
 
 
 def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Sequence[Stream]) -> Sequence[Stream]:
-    """Return the streams with the user's `mean`, `std` and `interpolation`. Raises SettingsError if they cannot."""
+    """Return the streams with the user's `mean`, `std` and `interpolation`.
+
+    Raises SettingsError if the model's preprocessing cannot be changed in this way.
+    """
     transforms = [stream.preprocess for stream in flatten_streams(streams) if stream.over is None]
     mean, std = get_shared(settings, "mean"), get_shared(settings, "std")
     interpolation = get_shared(settings, "interpolation")
-    if not (mean or std or interpolation):
+    changes_normalization = bool(mean or std)
+    if not changes_normalization and not interpolation:
         return streams
-    if (mean or std) and not any(map(_normalizes, transforms)):
+    if changes_normalization and not any(map(_normalizes, transforms)):
         setting = Setting("std" if mean is None else "mean")
         cause = Message("{}: the normalization of {} is part of its own code, and cannot be changed", setting, feature)
         raise SettingsError(cause, hints=[Hint("remove {}", setting)])
@@ -52,7 +56,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
         transform = stream.preprocess
         if not isinstance(transform, ImageTransform):
             return stream
-        if (mean or std) and _normalizes(transform):
+        if changes_normalization and _normalizes(transform):
             transform = transform.with_normalization(mean, std)
         if interpolation:
             transform = with_interpolation(transform, interpolation)
@@ -90,24 +94,40 @@ def check_input_choices(
 ) -> None:
     """Raise SettingsError for a choice of frames or time steps that has no meaning for this model."""
     choices = SamplingChoices.from_settings(settings)
-    for name in list_settings(Group.SKIPPING):
-        if is_set(settings, name) and (has_audio or _has_windows(streams)):  # a plug-in may have `FrameSettings` too
-            raise SettingsError(explain_missing_setting(name, feature))
     has_clips = has_frames and (has_audio or takes_clips(settings, streams))
+    if has_audio or _has_windows(streams):  # a plug-in of this kind may have `FrameSettings` too
+        _check_no_frame_skipping(feature, settings)
     if choices.frame_step is not None and has_audio:
         _refuse("frame_step", feature, "its audio needs a fixed frame rate")
+    _check_frame_settings(feature, settings, has_frames=has_frames)
+    if choices.sampling == "linspace" and has_audio:
+        _refuse("sampling", feature, "its audio needs a fixed frame rate")
+    check_conflicts(settings, has_clips=has_clips)
+    _check_sampling_has_effect(feature, choices, has_clips=has_clips)
+    if choices.has_steps:
+        _check_steps(feature, choices, streams, has_frames=has_frames, has_audio=has_audio)
+
+
+def _check_no_frame_skipping(feature: str, settings: FeatureSettings) -> None:
+    for name in list_settings(Group.SKIPPING):
+        if is_set(settings, name):
+            raise SettingsError(explain_missing_setting(name, feature))
+
+
+def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames: bool) -> None:
+    """Refuse the settings that act on frames if the model takes no frames, or gets them already resized."""
     for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
         if is_set(settings, name) and not has_frames:
             _refuse(name, feature, "it takes no frames")
     for name in ("box", "interpolation"):
         if is_set(settings, name) and ReadOptions.of(settings).shorter_side is not None:
             _refuse(name, feature, Message("with this {preprocessing}, FFmpeg resizes the frames while decoding"))
-    if choices.sampling == "linspace" and has_audio:
-        _refuse("sampling", feature, "its audio needs a fixed frame rate")
-    check_conflicts(settings, has_clips=has_clips)
-    _check_sampling_has_effect(feature, choices, has_clips=has_clips)
-    if not choices.has_steps:
-        return
+
+
+def _check_steps(
+    feature: str, choices: SamplingChoices, streams: Sequence[Stream], *, has_frames: bool, has_audio: bool
+) -> None:
+    """Raise SettingsError if the model cannot follow the time steps of `every` or `steps`."""
     name = "every" if choices.steps is None else "steps"
     if has_frames and has_audio and choices.spreads_clips:
         reason = Message("with audio, its window is always {stack_size} frames at {extraction_fps}")

@@ -25,7 +25,7 @@ class EmbeddingSpan:
     classes: tuple[ClassScore, ...] = ()  # best first
     text: str = ""  # kept if the stream has `has_texts`
     language: str = ""  # spoken during the span, as a code such as "fr"
-    # Of all classes, for pooling. They are dropped when the time step is stored.
+    # The scores of all classes, for pooling. They are dropped when the time step is stored.
     scores: ClassScores | None = field(default=None, repr=False, compare=False)
 
     def with_scores(self, scores: ClassScores | None) -> EmbeddingSpan:
@@ -42,7 +42,7 @@ class TimedEmbedding:
 
 @dataclass(frozen=True)
 class TimeSteps:
-    """The length of a time step, for models that yield several embeddings per window. Set one of the two.
+    """The length of a time step, for models that yield several embeddings per window. Set exactly one field.
 
     Attributes:
         frames: Frames per step, for video models.

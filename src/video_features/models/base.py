@@ -68,7 +68,10 @@ def _required() -> Any:
 
 
 class _DefaultStructure:
-    """`structure` lacks the prefix `vf_`, so it yields to a plug-in's own, even from a mixin that follows our class."""
+    """The default of `structure`. The name lacks the prefix `vf_`, so a plug-in may use it for something else.
+
+    The plug-in's attribute therefore takes precedence, even if it comes from a mixin that is listed after our class.
+    """
 
     def __get__(self, instance: Any, owner: Any) -> object:
         return getattr(super(ModelFamily, owner if instance is None else instance), "structure", ModelStructure())
@@ -91,7 +94,7 @@ class ModelFamily(ABC):
         structure: Corrects what `pool` and `modules` infer from a forward pass, such as the last feature map.
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
-        tolerates_bf16: Whether embeddings in bf16 keep a cosine of 0.999 with those in fp32, so that `fast` may use it.
+        tolerates_bf16: Whether bf16 and fp32 embeddings have a cosine similarity of 0.999, so that `fast` may use bf16.
         fast_settings: Other values that `fast` gives to settings, because they leave the results practically the same.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.

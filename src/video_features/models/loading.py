@@ -62,8 +62,8 @@ class LoadArguments(NamedTuple):
 
     Attributes:
         feature: The feature's name, or its `CustomFeature`.
-        fingerprint: Of the settings, checkpoints and segment table at that time. Legacy pickles lack it, and the
-            fields after it.
+        fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Legacy pickles lack
+            this field and the fields after it.
         reports_colors: Whether the extractor has a `ColorNotice`.
         given_settings: The names of the settings that the caller or the recipe has chosen.
     """
@@ -88,28 +88,15 @@ def build_extractors(
     """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
     requested = add_segmenting_features(features, None, feature_by_name)
 
-    def find_outputs(extractor: Extractor) -> Extractor:
-        return infer_shapes(select_outputs(extractor, device), device, is_dry_run=is_dry_run)
-
     built = {}
     for name, settings in requested.items():
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
             extractor = registry.family(feature).build(settings, predict=predict)
-            if isinstance(extractor, VideoExtractor):  # it has no streams to probe
-                if isinstance(feature, CustomFeature):
-                    extractor = extractor.changed(code_digest=feature.digest, vf_model_file=feature.file)
-                built[name] = extractor
-            elif isinstance(feature, CustomFeature):
-                with noting_writes(feature.identity.containers):
-                    extractor = find_outputs(tie_to_code(extractor, feature))
-                tie_to_results(extractor, feature)
-                built[name] = apply_added_settings(extractor)
-            else:
-                built[name] = find_outputs(extractor)
+            built[name] = _resolve_outputs(extractor, feature, device, is_dry_run=is_dry_run)
 
     @cache  # a segmenter is the same object for the run and for all extractors that use it
-    def complete(name: str) -> Extractor:
+    def connect_segments(name: str) -> Extractor:
         extractor = built[name].changed(name=name, requested_settings=requested[name])
         segments = _get_segments_setting(extractor.settings)
         if segments is None:
@@ -117,9 +104,27 @@ def build_extractors(
         if segments not in SEGMENTING_FEATURES:
             return extractor.changed(table=SegmentFile(segments, source_fps))
         segmenter = next(other for other in built if built[other].feature == SEGMENTING_FEATURES[segments])
-        return extractor.changed(segmenter=complete(segmenter))
+        return extractor.changed(segmenter=connect_segments(segmenter))
 
-    return [complete(name) for name in features]
+    return [connect_segments(name) for name in features]
+
+
+def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
+    """Select the requested layers, probe unknown shapes, and tie the outputs of a user's model to the model's code."""
+    if isinstance(extractor, VideoExtractor):  # it has no streams to probe
+        if isinstance(feature, CustomFeature):
+            return extractor.changed(code_digest=feature.digest, vf_model_file=feature.file)
+        return extractor
+
+    def probe_outputs(extractor: Extractor) -> Extractor:
+        return infer_shapes(select_outputs(extractor, device), device, is_dry_run=is_dry_run)
+
+    if not isinstance(feature, CustomFeature):
+        return probe_outputs(extractor)
+    with noting_writes(feature.identity.containers):
+        extractor = probe_outputs(tie_to_code(extractor, feature))
+    tie_to_results(extractor, feature)
+    return apply_added_settings(extractor)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
@@ -267,7 +272,7 @@ def add_segmenting_features(
     added = {}
     present = {name: (feature_by_name or {}).get(name, name) for name in features}
     for key, feature in present.items():
-        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:  # meant for the others
+        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:  # meant for other features
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
         name = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
@@ -310,6 +315,7 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 
 def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
+    """Build an extractor from the result of `_pickle_settings`. Its models are loaded on first use."""
     extractor_name, values, device, *arguments = pickle.loads(pickled_settings)
     loaded_with = LoadArguments(feature, *arguments, *extras)
     show_pred = loaded_with.show_pred
@@ -336,7 +342,11 @@ def _get_segments_setting(settings: FeatureSettings) -> str | None:
 
 
 def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | None) -> FeatureSettings:
-    """Return the settings of an added feature: those of its outputs in `root`, or else those of their `consumer`."""
+    """Return the settings for an automatically added `shots` or `speech` feature.
+
+    Settings that are saved with the feature's outputs in `root` take precedence. Other settings are inherited from
+    `consumer`, the feature that needs the segments.
+    """
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
     inherited = {name: getattr(consumer, name) for name in INHERITED_SETTINGS[feature] if hasattr(consumer, name)}
     provenance = _find_saved_provenance(feature, root)
@@ -346,16 +356,22 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     if feature == SHOTS and isinstance(consumer, VisualSettings):
         names = sorted(list_settings(Group.RENDERING, Group.REGION))
         rendering = {name: get_shared(consumer, name) for name in names}
-        ignored = [name for name, value in rendering.items() if value and name not in recorded]
         if not recorded:  # new shots are detected in the same frames
             inherited |= rendering
-        elif root and ignored:
-            without = join_messages(" and ", map(Setting, ignored))
-            hint = f"to apply it to them too, delete {display_location(join_location(root, SHOTS))}"
-            log.warning(Message("shots keep their saved settings, without {}", without, hints=[hint]))
+        elif root:
+            _warn_if_shots_ignore(rendering, recorded, root)
     for stream in inherited.keys() & {"video_stream", "audio_stream"}:  # another stream has other cuts or words
         recorded.pop(stream, None)
     return settings_class(**(inherited | recorded))
+
+
+def _warn_if_shots_ignore(rendering: Mapping[str, Any], recorded: Mapping[str, Any], root: Location) -> None:
+    """Warn about the run's `rendering` settings, such as `box`, that the saved shots were detected without."""
+    ignored = [name for name, value in rendering.items() if value and name not in recorded]
+    if ignored:
+        without = join_messages(" and ", map(Setting, ignored))
+        hint = f"to apply it to them too, delete {display_location(join_location(root, SHOTS))}"
+        log.warning(Message("shots keep their saved settings, without {}", without, hints=[hint]))
 
 
 def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | None:

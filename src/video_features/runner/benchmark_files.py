@@ -117,7 +117,7 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
         return 0
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)  # another process may have written the same files
-        if any(file.is_shared for file in recipe.files):  # and added videos to them, which must stay
+        if any(file.is_shared for file in recipe.files):  # keep the videos that another process has added
             outdated = _list_files(recipe, root, provenances)
         try:
             pending = (file for file in outdated if run.verify or not file.is_complete(written))
@@ -142,6 +142,7 @@ def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], ru
 
 
 def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -> list[_VideoFile | _SharedFile]:
+    """List the recipe's files for all videos that have the features that the files need."""
     videos: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
@@ -238,7 +239,7 @@ class _VideoFile:
         return written.get(self.name) == expected and all(map(_is_readable, self.paths))
 
     def remove(self, written: BenchmarkIndex, keep: int = 0) -> None:
-        """Remove the files that were written, except for those of the first `keep` crops."""
+        """Remove the files that were written, but keep the files of the first `keep` crops."""
         for path in self._written_paths(written)[keep:]:
             try:
                 path.unlink(missing_ok=True)
@@ -250,7 +251,7 @@ class _VideoFile:
     def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
         """Remove the files of crops that no longer exist, write the others, and return how many were written.
 
-        Raises OutputError if another file is in the way, such as the benchmark's published one, unless `overwrite`.
+        Raises OutputError if another file is in the way, such as the benchmark's published file, unless `overwrite`.
         """
         ours = self._written_paths(written)
         self.remove(written, keep=len(self.paths))
@@ -292,7 +293,7 @@ class _SharedFile:
         return written.get(self.file.path) == [self.input_digest, _file_size(self.path)] and h5py.is_hdf5(self.path)
 
     def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
-        """See `_VideoFile.update`."""
+        """Write the HDF5 file and return 1. Raises OutputError if a foreign file is in the way, unless `overwrite`."""
         import h5py
 
         fitting = [part for part in self.videos.values() if part.paths]
@@ -308,6 +309,7 @@ class _SharedFile:
         return 1
 
     def remove_videos(self, videos: Iterable[str], written: BenchmarkIndex) -> None:
+        """Rewrite the HDF5 file without the datasets of these videos, and mark it as outdated in the index."""
         import h5py
 
         removed = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
@@ -382,6 +384,7 @@ def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Arra
 
 
 def _dump(suffix: str, video: str, arrays: Mapping[str, Any], file: IO[bytes]) -> None:
+    """Write arrays in the format that the file's suffix implies. The name "" stands for a single, bare array."""
     if suffix == ".npz":
         np.savez(file, **arrays)
     elif suffix in TORCH_SUFFIXES and list(arrays) == [""]:

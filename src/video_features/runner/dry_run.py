@@ -100,25 +100,35 @@ class Plan:
 def describe_plan(plan: Plan, get_feature: Callable[[str], str], *, with_actions: bool) -> Iterator[str]:
     """Yield the lines about a video and its outputs. `get_feature` takes a key of the plan's dicts."""
     if plan.frames or plan.sound_seconds or plan.shapes:
-        length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
-        rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
-        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
-        yield f"{escape_unprintable(plan.location)}: {length}{rate}{change}"
-    about = "about " if plan.is_estimate else ""
-    for name, shapes in plan.shapes.items():
-        frames = plan.frames.get(name)
-        if not shapes:
-            yield f"  {name}: its own code chooses the frames and shapes"
-        for key, shape in shapes.items():
-            source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
-            title = format_output_title(name, get_feature(name), key)
-            steps = pluralize(shape[0], "time step")
-            yield f"  {title}: {about}{source} → {about}{steps}, {shape}"
+        yield _describe_video(plan)
+    for name in plan.shapes:
+        yield from _describe_outputs(plan, name, get_feature(name))
         if with_actions and name not in plan.reasons:
             yield escape_unprintable(f"    would {plan.actions[name]}: {render(plan.explanations[name])}")
     for path, arrays in plan.files.items():
         contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
         yield f"  → {escape_unprintable(path)}: {', '.join(contents)}"
+
+
+def _describe_video(plan: Plan) -> str:
+    length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
+    rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
+    change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
+    return f"{escape_unprintable(plan.location)}: {length}{rate}{change}"
+
+
+def _describe_outputs(plan: Plan, name: str, feature: str) -> Iterator[str]:
+    """Yield a line for each output of one extractor, with the amount of input and the output's shape."""
+    if not plan.shapes[name]:
+        yield f"  {name}: its own code chooses the frames and shapes"
+        return
+    about = "about " if plan.is_estimate else ""
+    frames = plan.frames.get(name)
+    source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
+    for key, shape in plan.shapes[name].items():
+        title = format_output_title(name, feature, key)
+        steps = pluralize(shape[0], "time step")
+        yield f"  {title}: {about}{source} → {about}{steps}, {shape}"
 
 
 class AliasedDict(dict[str, Any]):
@@ -185,6 +195,7 @@ class DryRun:
         return self._folder.has_outputs
 
     def iter_plans(self) -> Iterator[Plan]:
+        """Yield a plan for each video. An extractor whose weights are unusable fails in every plan."""
         groups = iter_named_tasks(self._videos, self._request, self._folders, self._folder.decider.known)
         for task in flatten_tasks(groups):
             if task.error is not None:
@@ -287,6 +298,7 @@ def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSe
 
 
 def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, plan: Plan) -> FileShapes:
+    """Return the path and array shapes of each recipe file whose features have known shapes in the plan."""
     files = {}
     for file in recipe.files:
         if all(map(plan.shapes.get, file.features)):

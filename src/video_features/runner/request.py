@@ -73,9 +73,9 @@ class Request:
         """Parse untyped settings, and distribute them to the run and the features.
 
         Args:
-            features: One or more features, or models that stand for them. By default, those of the recipe.
+            features: One or more features, or models that stand for them. By default, the recipe's features.
             settings: `setting: value` for the run or for all features; `name.setting: value` or
-                `name: {setting: value}` for one. Values may be strings, as on a command line.
+                `name: {setting: value}` for one feature. Values may be strings, as on a command line.
             loaded: The extractors that some of `features` stand for. They keep their own settings.
 
         Raises:
@@ -93,7 +93,7 @@ class Request:
             for name in split(features)
         }
         if recipe is not None:
-            # Loading has applied it already, and the keywords of `load` may have overridden it.
+            # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
             source = to_absolute_recipe(settings["recipe"])
             is_applied = all(name in loaded and loaded[name].arguments.recipe == source for name in selections)
             settings = _apply_recipe(recipe, selections, settings, only_to_run=is_applied)
@@ -126,7 +126,7 @@ class Request:
         return self.feature_by_name.get(name, name)
 
     def get_stored_key(self, name: str) -> str:
-        """Return an extractor's key in a `Plan` and in a saved config: its feature, unless others have the same."""
+        """Return an extractor's key in a `Plan` or a saved config: its feature if that is unique, or else its name."""
         features = [self.get_feature(other) for other in self.features]
         return name if features.count(self.get_feature(name)) > 1 else str(self.get_feature(name))
 
@@ -209,7 +209,7 @@ def _apply_recipe(
 def _drop_replaced(
     recipe: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str], classes: Sequence[type[Any]]
 ) -> dict[str, Any]:
-    """Return a recipe's settings without those that given ones replace, as `every` does `step_size`."""
+    """Return a recipe's settings, except any that a given setting replaces, as `every` replaces `step_size`."""
     kept = dict(recipe)
     for given_name, value in given.items():
         given_owner, given_setting = split_setting_name(given_name, prefixes)
@@ -239,7 +239,7 @@ def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[
 
 
 def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str]) -> dict[str, Any]:
-    """Override the settings of a config file or recipe with those that the user has given.
+    """Override the settings of a config file or recipe with the user's settings.
 
     `batch_size` also overrides `r21d.batch_size`, and `weights` overrides `weights.rgb`. `prefixes` has the names of
     all features, and of the run's extractors.
@@ -288,32 +288,14 @@ def check_setting_name(
 def _split_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
-    """Return the run's settings and each extractor's."""
+    """Distribute the settings to the run and the extractors, and return the parsed settings of both."""
     classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
     run = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
-    shared: dict[str, Any] = {}
-    values: dict[str, dict[str, Any]] = {name: {} for name in classes}
-    feature_setting_names = {field.name for cls in classes.values() for field in fields(cls)}
-    for name, value in settings.items():
-        if name in run:
-            continue
-        owner, setting = split_setting_name(name, values)
-        prefix, dot, _ = name.partition(".")
-        if owner:
-            values[owner][setting] = value
-        elif dot and prefix not in feature_setting_names:
-            raise SettingsError(unknown_name_message("feature of this run", prefix, values))
-        else:
-            shared[name] = value
+    feature_settings = {name: value for name, value in settings.items() if name not in run}
+    values, shared = _separate_prefixed(feature_settings, classes)
     for name in sorted(shared, key=lambda name: name in DEPENDENT_SETTINGS):
         owners = _find_owners(name, classes, values, shared)
-        left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
-        unset = [feature for feature in left_out if name not in values[feature]]
-        if unset and name not in RATE_SETTINGS:  # those that get no rate have been given another
-            hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", shared[name]))
-            log.warning(Message("{} applies only to {}", Setting(name), " and ".join(owners), hints=[hint]))
-        elif 0 < len(owners) < len(classes):
-            log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
+        _report_partial_use(name, shared[name], owners, classes, values)
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values[feature].setdefault(name, shared[name])
     by_name = {}
@@ -329,6 +311,42 @@ def _split_settings(
     return parse_settings(RunSettings, run, owner="the run"), by_name
 
 
+def _separate_prefixed(
+    settings: Mapping[str, Any], classes: Mapping[str, type[Any]]
+) -> tuple[dict[str, dict[str, Any]], dict[str, Any]]:
+    """Return the settings with a prefix, such as `clip.batch_size`, by extractor name, and the unprefixed settings."""
+    by_owner: dict[str, dict[str, Any]] = {name: {} for name in classes}
+    shared = {}
+    feature_setting_names = {field.name for cls in classes.values() for field in fields(cls)}
+    for name, value in settings.items():
+        owner, setting = split_setting_name(name, by_owner)
+        prefix, dot, _ = name.partition(".")
+        if owner:
+            by_owner[owner][setting] = value
+        elif dot and prefix not in feature_setting_names:  # `weights.rgb` has a dot, but names no extractor
+            raise SettingsError(unknown_name_message("feature of this run", prefix, by_owner))
+        else:
+            shared[name] = value
+    return by_owner, shared
+
+
+def _report_partial_use(
+    name: str,
+    value: Any,
+    owners: Sequence[str],
+    classes: Mapping[str, type[Any]],
+    values: Mapping[str, Mapping[str, Any]],
+) -> None:
+    """Log that an unprefixed setting applies only to `owners`. Warn if another feature could have taken it too."""
+    left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
+    unset = [feature for feature in left_out if name not in values[feature]]
+    if unset and name not in RATE_SETTINGS:  # a feature is left out of a rate only if it has its own rate
+        hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", value))
+        log.warning(Message("{} applies only to {}", Setting(name), " and ".join(owners), hints=[hint]))
+    elif 0 < len(owners) < len(classes):
+        log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
+
+
 def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str]:
     return [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
 
@@ -340,6 +358,7 @@ def _find_owners(
     owners = _list_features_with(name, classes)
 
     def prefer(condition: Callable[[str], bool]) -> list[str]:
+        """Return the owners that meet the condition, or all owners if none does."""
         return list(filter(condition, owners)) or owners
 
     def has_any(feature: str, settings: Iterable[str]) -> bool:

@@ -88,7 +88,7 @@ class WorkerConfig:
 
     @property
     def max_in_progress(self) -> int:
-        """How many videos a worker may hold at once: the one being decoded, and those with pending embeddings."""
+        """How many videos a worker may hold at once: one being decoded, and others with pending embeddings."""
         if not self.run.batch_across_videos:
             return 2  # the previous video finishes while the next is decoded
         # A batch holds windows of at most `batch_size` videos.
@@ -258,7 +258,7 @@ class VideoProcessor:
             video.fail(group.extractors, error, outcome.fault)
 
     def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
-        """Announce a new video to the forecasts of the extractors' models, and return these."""
+        """Announce a new video to the forecasts of the extractors' models, and return the forecasts."""
         forecasts = []
         for extractor in extractors:
             for stream in extractor.all_streams():
@@ -382,7 +382,7 @@ class VideoInProgress:
         return self.outcomes[name]
 
     def fail(self, extractors: Sequence[Extractor], error: BaseException, fault: Fault = "") -> None:
-        """Fail these extractors. `fault` is for an error that only repeats the failure of another one."""
+        """Fail these extractors. If a segmenter's failure is the cause, pass the `fault` of its outcome."""
         for extractor in extractors:
             pipeline = self.pipelines.pop(extractor.name, None)
             if pipeline is not None:
@@ -433,7 +433,7 @@ class VideoInProgress:
         return self.task.failed_outcome(feature, result, name)
 
     def _with_identity(self, features: Features) -> Features:
-        """Add what identifies the video after a move to the metadata."""
+        """Add the video's digests and former paths to the metadata, so that the video is recognized after a move."""
         if self._decider.sink.root is None:
             return features
         address = features.record["source"]["path"]

@@ -16,7 +16,7 @@ from ...errors import format_exception
 log = logging.getLogger(__name__)
 
 PROJECT = "video_features"
-UNLISTED_EXTRAS = ("dev", "docs", "index")  # the last one needs nothing
+UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
 OPENCV = "opencv-contrib-python-headless"
 # Each of these provides `cv2`, which is all that extras other than tvl1 need.
 OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")
@@ -33,13 +33,13 @@ MODULES = {
 
 
 def describe_extras() -> list[str]:
-    """Return a line for each extra that works or is broken, and one for all that are not installed."""
+    """Return a line for each extra that works or is broken, and one line that lists the missing extras."""
     working, broken, missing = [], [], []
     for extra in importlib.metadata.metadata(PROJECT).get_all("Provides-Extra", []):
         if extra in UNLISTED_EXTRAS:
             continue
         requirements = [_choose_opencv(requirement, extra) for requirement in list_requirements(PROJECT, extra)]
-        needed = [one for requirement in requirements for one in _with_own_extras(requirement)]
+        needed = [package for requirement in requirements for package in _with_own_extras(requirement)]
         if not needed or not all(find_version(requirement.name) for requirement in needed):
             missing.append(extra)
             continue
@@ -48,7 +48,10 @@ def describe_extras() -> list[str]:
             broken.append(f"{extra} does not work: {problem}")
         else:
             working.append(f"{extra}: {describe_versions(requirements)}")
-    return [*working, *broken, *([f"not installed: {', '.join(missing)}"] if missing else [])]
+    lines = working + broken
+    if missing:
+        lines.append(f"not installed: {', '.join(missing)}")
+    return lines
 
 
 def list_requirements(package: str, extra: str = "") -> list[Requirement]:

@@ -45,7 +45,7 @@ class ObservedRun:
         windows: By stream key, the model's outputs before `Stream.join` reduced them, as to a single shot.
         calls: By stream key, the first calls of an autoregressive model.
         has_gpu_decoder: Whether decoding started on the GPU.
-        warnings: Those of the decoder. The clip is intact, so they mean that the CPU had to take over.
+        warnings: The decoder's warnings. The clip is intact, so they mean that the CPU had to take over.
     """
 
     features: Features
@@ -81,7 +81,7 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
 
 @contextmanager
 def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
-    """Within the block, record the calls of every model, including those that find the extractor's segments."""
+    """Within the block, record the calls of every model, including the models of the extractor's segmenter."""
     owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     streams = {owner.vf_get_host(stream).runner: stream for owner in owners for stream in owner.all_streams()}
     for model in streams:

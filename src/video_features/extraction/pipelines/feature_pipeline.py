@@ -98,7 +98,7 @@ class FeaturePipeline(Pipeline):
         outputs = list_outputs(streams)
         self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
-        self._num_taken = 0  # time steps before those in `_spans`
+        self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
         on_frame = staging.show if getattr(settings, "preview", False) else None
         self._processor = (
@@ -106,8 +106,8 @@ class FeaturePipeline(Pipeline):
             if segmentation is None
             else MultiSegmentProcessor(streams, segmentation, inference)
         )
-        self._poolers: dict[str, SegmentPooler] = {}  # for per=video; segments have their own
-        self._declared_end = Fraction(0)  # of the pooled range
+        self._poolers: dict[str, SegmentPooler] = {}  # for per=video; each segment has its own poolers
+        self._declared_end = Fraction(0)  # the end of the pooled range, according to the header
         _, reduction = get_segmentation_settings(settings)
         if reduction and segmentation is None:
             self._declared_end = self._limit_to_range(sampler.end_seconds)
@@ -187,11 +187,11 @@ class FeaturePipeline(Pipeline):
             return self._fail(error)
 
     def take_finished(self, *, keep: int = 0) -> Iterator[Features]:
-        """Yield and forget the time steps that all streams have, if any. Raises the pipeline's error.
+        """Yield and remove the time steps that all streams have finished. Raises the pipeline's error.
 
-        The last `keep` of them stay. The staging must be in memory.
+        The last `keep` time steps stay in the pipeline. The outputs must be staged in memory.
         """
-        count = min(map(len, self._spans.values())) - keep
+        count = self.num_steps - keep
         if count > 0 and all(check.has_passed for check in self._checks.values()):
             if not self._builder.has_described_source:
                 self._describe_source()
@@ -210,7 +210,7 @@ class FeaturePipeline(Pipeline):
         return self._take_each(self._processor.catch_up())
 
     def iter_remaining(self) -> Iterator[Features]:
-        """Replaces `finish` for a caller of `take_finished`."""
+        """Wait for the remaining time steps and yield them. After `take_finished`, call this instead of `finish`."""
         yield from self.take_finished(keep=1)
         yield from self._take_each(self._processor.drain(), keep=1)
         self._store_pooled()
@@ -258,7 +258,8 @@ class FeaturePipeline(Pipeline):
         try:
             self.sampler.check_start(end, tolerance_seconds=tolerance_seconds)
         except MediaError as error:
-            self.error = self.error or self._fail(error)
+            if self.error is None:
+                self._fail(error)
 
     def _check_length(self) -> None:
         """Raise MediaError if the input is too short for any embedding, and warn about segments that yield none."""
@@ -293,7 +294,10 @@ class FeaturePipeline(Pipeline):
                 self._store(key, embedding)
 
     def _fit_shapes(self, key: str, embedding: TimedEmbedding) -> None:
-        """Give a probed stream its shapes for this video, whose aspect ratio they may follow."""
+        """Set a probed stream's shapes for this video, since they may depend on the aspect ratio.
+
+        Raises MediaError if the embedding does not have the expected shape.
+        """
         stream = self._streams_by_key[key]
         probe = stream.vf_model_slot.probe
         if probe is None:
@@ -308,19 +312,21 @@ class FeaturePipeline(Pipeline):
             )
 
     def _store(self, key: str, embedding: TimedEmbedding) -> None:
+        """Check that an embedding is finite, and append its values and its time range to the stream's outputs."""
         self._fit_shapes(key, embedding)
         stream = self._streams_by_key[key]
         arrays = split_outputs(stream, embedding.value)
         checked = embedding
-        if stream.vf_integer_dtypes:  # these need not fit the dtype of the floats
+        if stream.vf_integer_dtypes:  # integer outputs need not fit the dtype of the floats
             floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
             checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
         if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
-        self._spans[key].append(replace(embedding.span, scores=None))  # they may be far larger than the embedding
+        self._spans[key].append(replace(embedding.span, scores=None))  # scores may be far larger than the embedding
 
     def _store_pooled(self) -> None:
+        """For per=video, store the single pooled embedding of each stream."""
         end = self._limit_to_range(self._last_end)
         if self.sampler.step_grid is not None:
             end = self._declared_end
@@ -505,10 +511,7 @@ def iter_feeding(
 ) -> Generator[None, None, None]:
     """Like `feed_pipelines`, but pause after each sample. The source's samples pass through `read`."""
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
-    consumers: dict[Track, list[FeaturePipeline]] = {}
-    for pipeline in active:
-        for track in pipeline.sampler.tracks:
-            consumers.setdefault(track, []).append(pipeline)
+    consumers = _group_by_track(active)
     samplers = [pipeline.sampler for pipeline in active]
     share_resamplers(samplers)
     interleave = any(sampler.needs_interleaving for sampler in samplers)
@@ -520,11 +523,7 @@ def iter_feeding(
         frame_filter = _choose_frame_filter(active)
         for track, sample in read(source.samples(needed_tracks, frame_filter, in_step=interleave)):
             decoding_seconds += time.monotonic() - now
-            for pipeline in tuple(consumers[track]):
-                if not pipeline.is_done:  # another track may have ended it
-                    pipeline.push(sample)
-                if pipeline.is_done or track in pipeline.sampler.finished_tracks:
-                    consumers[track].remove(pipeline)
+            _push_sample(track, sample, consumers[track])
             if not consumers[track]:
                 needed_tracks.discard(track)
             if not isinstance(sample, MediaError):
@@ -546,6 +545,23 @@ def iter_feeding(
         for pipeline in pipelines:
             pipeline.cancel()
         raise
+
+
+def _group_by_track(pipelines: Sequence[FeaturePipeline]) -> dict[Track, list[FeaturePipeline]]:
+    consumers: dict[Track, list[FeaturePipeline]] = {}
+    for pipeline in pipelines:
+        for track in pipeline.sampler.tracks:
+            consumers.setdefault(track, []).append(pipeline)
+    return consumers
+
+
+def _push_sample(track: Track, sample: Frame | AudioChunk | MediaError, consumers: list[FeaturePipeline]) -> None:
+    """Give a sample to the consumers of its track, and remove each consumer that no longer needs the track."""
+    for pipeline in tuple(consumers):
+        if not pipeline.is_done:  # another track may have ended the pipeline
+            pipeline.push(sample)
+        if pipeline.is_done or track in pipeline.sampler.finished_tracks:
+            consumers.remove(pipeline)
 
 
 def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:

@@ -1,7 +1,7 @@
 """Yields the time steps of a pipeline while its source is still being read.
 
-A live source is read in a thread. While frames are waiting, they are batched as in a file. Once none is, the incomplete
-batch runs, so that no result waits for the producer:
+A live source is read in a thread. While frames are waiting, they are batched as in a file. When no frame is waiting,
+the incomplete batch runs, so that no result waits for the producer:
 
     frames arrive    0 1 2 3 4 5 . . . . 6 . . . . 7
     batches of 4     [0 1 2 3] [4 5]     [6]       [7]
@@ -27,7 +27,7 @@ PATIENCE_SECONDS = 0.002  # a producer that takes longer for its next frame is n
 
 
 def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: bool) -> Setting | None:
-    """Return a setting with which no time step is known before the whole source has been read."""
+    """Return a setting that needs the whole source before the first time step can be computed, or None."""
     names = [name for name in ("extraction_total", "steps", "keyframes") if is_set(settings, name)]
     segments = get_shared(settings, "segments")
     if segments in SEGMENTING_FEATURES:

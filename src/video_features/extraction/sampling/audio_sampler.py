@@ -82,7 +82,7 @@ class AudioSampler(Sampler):
             super().check_start(end)
 
     def _cut_to_segment(self, samples: MonoSamples) -> MonoSamples:
-        """Return those of the next resampled samples that lie in the segment, and set `is_done` at its end."""
+        """Trim the next resampled samples to the segment, and set `is_done` at the segment's end."""
         assert self._start_seconds is not None
         before = self._resampled
         self._resampled += len(samples)
@@ -121,7 +121,10 @@ class AudioSampler(Sampler):
 
 
 def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: int, origin: Fraction) -> AudioExcerpt:
-    """Return one window over `count` samples that begin at `origin`, given the samples from its start on."""
+    """Return window number `index` of some audio, with its times and any padding.
+
+    The audio has `count` samples and begins at `origin` seconds. `samples` starts at the window's first sample.
+    """
     samples = samples[: window.size]
     if window.tail == "all" or (window.tail == "pad" and window.pads_with_silence):
         samples = read_samples(samples, 0, window.size)
@@ -131,5 +134,5 @@ def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: i
     else:
         seconds = origin + index * window.step_seconds
         padding = window.padding(index, count)
-    end = min(seconds + window.seconds, origin + Fraction(count, window.rate))  # the last one ends with the audio
+    end = min(seconds + window.seconds, origin + Fraction(count, window.rate))  # the last window ends with the audio
     return AudioExcerpt(seconds, end, samples, padding)

@@ -56,6 +56,7 @@ class AudioPairing(VisualSampler):
         return False  # frames decoded in a separate pass would have to wait for all the audio
 
     def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
+        """Buffer a chunk of audio or select from a frame, and yield the frames whose audio is complete."""
         if isinstance(sample, AudioChunk):
             if self._start is None:
                 self._start = round_half_away(sample.seconds * self.resampler.rate)

@@ -31,7 +31,7 @@ class Sampler:
     """Selects the samples of one time range, and turns them into items: frames or audio excerpts.
 
     All counts are in frames, or for audio in audio samples. Decoding must start no later than the sample that is
-    playing at the start of the range. The defaults of this class are those for frames.
+    playing at the start of the range. The defaults of this class suit frames.
     """
 
     track: Track  # determines the timestamps of the embeddings
@@ -41,7 +41,7 @@ class Sampler:
     can_spread_clip = False  # whether setting `extraction_total` would fill a window from a short video
     has_uneven_steps = False  # whether an item may stand for many others, and lasts as long as all of them
     step_grid: StepGrid | None = None  # the time steps of `every` or `steps`
-    makes_clips = False  # whether the items of such a step are one input of the model, instead of one each
+    makes_clips = False  # whether all items of a time step together form one input of the model
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
     padding_hint: ClassVar[Hint] = Hint("{tail} repeats the last frame to fill the window", tail="pad")
@@ -51,7 +51,7 @@ class Sampler:
         self.segment = segment or Segment()
         self.num_selected = 0
         self.is_done = False  # no more samples are needed
-        self.finished_tracks: set[Track] = set()  # those that are no longer needed, although another track may be
+        self.finished_tracks: set[Track] = set()  # tracks that need no further decoding
 
     @property
     def tracks(self) -> Sequence[Track]:

@@ -1,9 +1,9 @@
-"""Drops frames that barely differ from the last one that was kept, and extends that one instead.
+"""Drops frames that barely differ from the last kept frame, and extends the kept frame's duration instead.
 
 Frames are compared as grids of cell means. Averaging within a cell removes noise. Taking the largest difference of any
 cell, instead of the mean over the frame, lets a small object or one line of text count as much as a cut.
 
-A small word that is replaced by one with as much ink leaves the means unchanged, so single pixels are compared too.
+A small word that is replaced by an equally dark word leaves the means unchanged, so single pixels are compared too.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ CellMeans = npt.NDArray[np.float32]  # (rows, columns, 3): Y in 0 … 1, Cb and 
 
 @dataclass(frozen=True)
 class FrameSummary:
-    """What is compared of a frame."""
+    """The data by which two frames are compared."""
 
     cells: CellMeans
     luma: npt.NDArray[np.uint8]  # (H, W)
@@ -72,7 +72,7 @@ class ChangeFilter:
 
 
 def measure_pixel_change(before: FrameSummary, after: FrameSummary) -> float:
-    """Return the largest difference in the brightness of a pixel, weighted to be comparable with that of cells."""
+    """Return the largest difference in the brightness of a pixel, scaled to be comparable with cell changes."""
     if (before.luma.shape, before.luma_range) != (after.luma.shape, after.luma_range):
         return 0.0  # the video's format has changed
     levels = np.maximum(before.luma, after.luma) - np.minimum(before.luma, after.luma)
@@ -100,6 +100,7 @@ def summarize_frame(frame: Frame) -> FrameSummary:
 
 
 def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
+    """Average each YUV plane over the grid, normalize the levels, and apply the video's rotation."""
     layout = planes.layout
     grid = _choose_grid(*planes.y.shape)
     y, u, v = (_to_array(plane) for plane in (planes.y, planes.u, planes.v))
@@ -118,7 +119,7 @@ def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
 
 
 def _to_array(plane: Any) -> npt.NDArray[np.uint8]:
-    """A GPU decoder's planes are tensors."""
+    """Return a plane as a NumPy array. A GPU decoder's planes are tensors, which are copied to the host."""
     if isinstance(plane, np.ndarray):
         return plane
     from ...runtimes.pytorch import copy_to_host

@@ -81,7 +81,7 @@ class FrameSampler(VisualSampler):
         return self.frame_range.select_ticks(self._rate)
 
     def set_segment(self, segment: Segment) -> None:
-        """Move the segment's end, before its last frame is pushed. Not with extraction_total, which needs the end."""
+        """Move the segment's end, before its last frame is pushed. This is not supported with extraction_total."""
         self.segment, self.frame_range = segment, FrameRange(segment, self.track.fps)
         vars(self).pop("_ticks", None)
 
@@ -143,7 +143,11 @@ class FrameSampler(VisualSampler):
         return super()._apply_limit(takewhile(lambda _: self.num_selected != self._total, frames))
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield a frame for each tick of the segment that falls on this one; without a grid, itself if it is inside."""
+        """Yield a decoded frame once for each of the segment's ticks during which it is displayed.
+
+        A frame outside the segment passes its ticks to the nearest frame inside. Without a sampling grid, every frame
+        inside the segment is yielded once.
+        """
         rate = self._rate
         if rate is None:
             yield from super()._select(sample)
@@ -155,21 +159,29 @@ class FrameSampler(VisualSampler):
         if ticks:
             self._fallback = None
         elif self._keeps_short_video and not self.num_selected:
-            self._fallback = sample.retimed((self._fallback or sample).seconds, end)
+            video_start = sample.seconds if self._fallback is None else self._fallback.seconds
+            self._fallback = sample.retimed(video_start, end)
         self._has_all_ticks = filled.stop >= self._ticks.stop
         grid = ConstantRate(rate.fps, rate.origin)  # a copy, because a gap moves the origin for the later frames
         if rate.origin < end < sample.end_seconds and self._total is not None:  # the gap gets no frames
             rate.origin += sample.end_seconds - end
-            del self._ticks
+            del self._ticks  # recomputed from the new origin
         if position == RangePosition.BEFORE:
-            # On its own grid, a segment is like a file whose first frame is late. A total must still be reached,
-            # and sampling=first starts with that frame.
-            if ticks and (self._total is not None or not self._has_own_grid or isinstance(rate, DisplayedRate)):
+            if ticks and self._fills_early_ticks:
                 self._early_ticks = ticks
         elif position == RangePosition.INSIDE:
             yield from self._repeat_at_ticks(sample, ticks, grid)
         elif self._last is not None:
             yield from self._repeat_at_ticks(self._last, ticks, grid)
+
+    @property
+    def _fills_early_ticks(self) -> bool:
+        """Whether the segment's first frame also fills the ticks that fall on a frame before the segment.
+
+        On its own grid, a segment is like a file whose first frame is late, so such ticks are normally dropped. But
+        extraction_total must reach its count, and sampling=first must start with the first frame.
+        """
+        return not self._has_own_grid or self._total is not None or isinstance(self._rate, DisplayedRate)
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Yield the last frame for the remaining ticks, or once if the segment has no tick."""
@@ -193,6 +205,7 @@ class FrameSampler(VisualSampler):
         return (frame.retimed(grid.tick_time(tick), grid.tick_time(tick + 1)) for tick in chain(early, ticks))
 
     def _expected_without_limit(self) -> int:
+        """Count the ticks that lie in both the segment and the track, according to the track's header."""
         if self._total is not None:  # needs no scan of the file
             return self._total if self._get_coverage() else 0
         track, rate = self.track, self._rate

@@ -1,4 +1,4 @@
-"""Selects frames by their number instead of their time: every Nth one, or those of a list.
+"""Selects frames by their number instead of their time: every Nth frame, or a list of frames.
 
 A selected frame keeps its presentation time, and lasts until the next selected one.
 """
@@ -87,7 +87,7 @@ class StrideSampler(IndexSampler):
             _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
 
     def _count_frames(self, sample: Frame) -> int:
-        """Return for how many frames of the time range a sample stands: the decoder merges those that it skips."""
+        """Return how many frames of the time range a sample represents: the decoder merges skipped frames."""
         if sample.size is not None:
             return 1
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
@@ -133,6 +133,7 @@ class ListSampler(IndexSampler):
         return len(self._indices)
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
+        """Find a decoded frame's number from its timestamp, and yield the frame for each list entry up to it."""
         self._effective_end(sample)  # reports gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
@@ -173,7 +174,7 @@ class TotalSampler(ListSampler):
         return frames.start + np.arange(total) * len(frames) // total
 
     def _retime(self, frame: Frame, item: int) -> Frame:
-        """The repeats of a frame share its time equally."""
+        """Extend a frame to the next selected frame. If a frame is selected repeatedly, split that time equally."""
         index = int(self._indices[item])
         first_repeat, stop = self._indices.searchsorted([index, index + 1]).tolist()
         following = int(self._indices[stop]) if stop < len(self._indices) else self._inside.stop

@@ -92,7 +92,7 @@ class KeyframeSampler(VisualSampler):
         return None
 
     def _make_plan(self, times: FrameTimes) -> _Plan:
-        """Run another sampler over frames without pixels."""
+        """Predict the time steps by running a second sampler on the timestamps, without decoding."""
         planner = KeyframeSampler(self._settings, FrameSource(self.track, self.segment))
         plan = _Plan()
         try:
@@ -127,7 +127,7 @@ class KeyframeSampler(VisualSampler):
         return self._select_last() if self._followed_plan is None else iter(())
 
     def _select_next(self, sample: Frame) -> Iterator[Frame]:
-        """Pass a frame to the selector if it lies in the segment, and yield what that selects."""
+        """Pass a frame to the selector if it lies in the segment, and yield the selected frames."""
         end = self._effective_end(sample)
         if self._locate(sample, end) == RangePosition.INSIDE:
             self._last = None
@@ -177,8 +177,8 @@ class KeyframeSelector:
     def __init__(self, min_gap: Fraction, max_gap: Fraction) -> None:
         self._min_gap = min_gap - ROUNDING_SECONDS
         self._max_gap = max_gap + ROUNDING_SECONDS
-        self._selected: Frame | None = None  # the latest one
-        # The two candidates for an added frame: those displayed half of `max_gap` and `max_gap` after the selected one.
+        self._selected: Frame | None = None  # the latest selected frame
+        # Candidates for filling a gap: the frames displayed `max_gap` / 2 and `max_gap` after the selected frame.
         self._halfway: Frame | None = None
         self._overdue: Frame | None = None
         self._end = Fraction(0)  # of the latest frame
@@ -201,14 +201,20 @@ class KeyframeSelector:
             yield last.retimed(last.seconds, self._end)
 
     def _update_candidates(self, frame: Frame) -> Frame | None:
-        """Return the overdue frame once the gap is too long for the halfway one to bridge it."""
+        """Record a frame as the halfway or the overdue candidate, if it is the first frame to qualify.
+
+        Return the overdue frame once the gap is too long for the halfway frame to bridge. Otherwise, return None.
+        """
         if self._selected is None or frame is self._selected:
             return None
-        start, end = frame.seconds - self._selected.seconds, frame.end_seconds - self._selected.seconds
+        start = frame.seconds - self._selected.seconds  # both times count from the selected frame
+        end = frame.end_seconds - self._selected.seconds
         if self._overdue is None and end > self._max_gap:
             self._overdue = frame
-        if self._halfway is None and (self._overdue or (2 * end > self._max_gap and start >= self._min_gap)):
-            self._halfway = frame
+        if self._halfway is None:
+            is_past_halfway = 2 * end > self._max_gap and start >= self._min_gap
+            if is_past_halfway or self._overdue is not None:
+                self._halfway = frame
         if self._halfway is None or frame.end_seconds - self._halfway.seconds <= self._max_gap:
             return None
         return self._overdue
@@ -219,7 +225,7 @@ class KeyframeSelector:
             yield from self._select(self._halfway)
 
     def _select(self, frame: Frame) -> Iterator[Frame]:
-        """Make this the selected frame, and yield the previous one, which ends where it starts."""
+        """Select a frame, and yield the previously selected frame, extended to the start of the new frame."""
         previous = self._selected
         self._selected = frame
         self._halfway = self._overdue = None

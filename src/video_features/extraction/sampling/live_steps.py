@@ -44,7 +44,7 @@ class LiveStepSampler(VisualSampler):
         self._timeline = GrowingTimeline(self.track.fps, get_timestamp_rounding(self.track))
         window = layout.default_window if isinstance(layout, ClipLayout) else None
         self.step_grid = StepGrid(self.choices, self.segment, (Fraction(0), Fraction(0)), self._timeline, window)
-        self._step = 0  # the next one
+        self._step = 0  # the next step to yield
         self._held: deque[Frame] = deque()
         self._sampled = np.zeros(0)  # for a frame model: the positions of the held frames that it samples
         self._readers: list[deque[range]] = []  # for each `iter_step_items`, the steps that it has yet to yield
@@ -80,10 +80,12 @@ class LiveStepSampler(VisualSampler):
             yield from self._take_step(self._choose_frames())
 
     def _hold(self, frame: Frame) -> None:
+        """Keep a frame for later steps, and note whether a frame model samples it. Enforces the memory limit."""
         index = self._timeline.count
         self._timeline.append(frame)
         self._held.append(frame)
-        if len(self._held) * 3 * math.prod(frame.size or ()) > get_memory_budget().limit:
+        rgb_bytes = 3 * math.prod(frame.size or ())
+        if len(self._held) * rgb_bytes > get_memory_budget().limit:
             cause = Message("the frames of one step and window of a live source exceed the {memory_limit}")
             raise MediaError(cause, hints=[Hint("raise it, or shorten {every} and {window}")])
         if isinstance(self._layout, ClipLayout):
@@ -107,7 +109,10 @@ class LiveStepSampler(VisualSampler):
         return [self._held[offset] for offset in offsets]
 
     def _release_frames(self) -> None:
-        """A window never starts earlier than it would if the video ended now, nor earlier than the previous one."""
+        """Drop the held frames that no future window can need.
+
+        A window never starts earlier than it would if the video ended now, nor earlier than the previous window.
+        """
         step = min(self._step, self.step_grid.count - 1)
         first_needed = round_down(self.step_grid.locate_frames(step, 0)) - 1  # one more, for rounding
         while len(self._held) > max(1, self._timeline.count - first_needed):

@@ -116,7 +116,7 @@ class SamplerFactory:
         return AudioSampler(window, track, segment, self.settings)
 
     def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> AudioStepSampler:
-        """Return a sampler whose steps are those of the source's video, if it has one."""
+        """Return a sampler whose time steps follow the video track, or the audio track if there is no video."""
         source, options, choices = self.source, self.options, self._choices
         try:
             video = source.frame_track(options)

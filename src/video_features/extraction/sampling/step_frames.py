@@ -21,8 +21,8 @@ class ClipLayout:
     """For clip models: a step has `length` frames that are spread over its window.
 
     Attributes:
-        extra_frames: Further frames at the same spacing, such as the one that completes I3D's last flow field.
-        fps: The model's frame rate, or None for that of the video.
+        extra_frames: Further frames at the same spacing, such as the frame that completes I3D's last flow field.
+        fps: The model's frame rate, or None for the video's frame rate.
     """
 
     length: int
@@ -44,6 +44,7 @@ class ClipLayout:
         return Length(Fraction(self.length * (self.choices.frame_step or 1)), in_frames=True)
 
     def choose_frames(self, grid: StepGrid, step: int) -> Indices:
+        """Return the frame numbers of a step's clip. The window is divided into equal parts, one for each frame."""
         choices = self.choices
         starts = self.slots / self.length  # of equal parts of the window
         middles = starts + 0.5 / self.length
@@ -71,7 +72,7 @@ class ClipLayout:
 
 
 def choose_sampled_frames(grid: StepGrid, step: int, sampled: Any) -> Indices:
-    """For frame models: return the frames at the `sampled` positions in a window, or else the one at its middle."""
+    """For frame models: return the `sampled` frames in a step's window, or the middle frame if there are none."""
     start, middle, end = grid.locate_frames(step, [0, 0.5, 1])
     first, stop = sampled.searchsorted([start - EPSILON, end - EPSILON])
     return round_down(sampled[first:stop] if first < stop else np.array([middle]))

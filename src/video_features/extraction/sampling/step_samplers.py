@@ -121,7 +121,7 @@ class ClipStepSampler(VisualStepSampler):
 
 
 class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
-    """For clips with audio. An item is a frame with its share of the window's audio, so its first sample names it."""
+    """For clips with audio. An item is a frame with its part of the audio, identified by its first audio sample."""
 
     def __init__(
         self, settings: VisualSettings, frames: FrameSource, clip: ClipLayout, audio: AudioTrack, *, sample_rate: int
@@ -251,6 +251,10 @@ class AudioStepSampler(AudioSampler):
         return _StepAudio(first, stop, length, window)
 
     def _cut_windows(self, samples: MonoSamples, *, is_last: bool = False) -> Iterator[AudioExcerpt]:
+        """Buffer the next resampled samples, and yield the excerpts that they complete, step by step.
+
+        All positions are sample indices, counted from 0 s. With `is_last`, audio that is still missing is silence.
+        """
         rate = self._window.rate
         self._resampled += len(samples)
         self._buffer = np.concatenate([self._buffer, samples])
@@ -272,12 +276,16 @@ class AudioStepSampler(AudioSampler):
             if self._window_index == audio.num_excerpts:
                 self._step += 1
                 self._window_index = 0
+        self._release_finished_steps(buffer_start, buffer_end)
+
+    def _release_finished_steps(self, buffer_start: int, buffer_end: int) -> None:
+        """Once all known steps are cut, drop the buffered audio that no future step can need."""
         if self._knows_end:
             first_needed = buffer_end
         elif self._step:  # the next window starts no earlier than the last one
             first_needed = self._get_step_audio(self._step - 1).first
         else:
-            first_needed = round(self.segment.start * rate)
+            first_needed = round(self.segment.start * self._window.rate)
         self._buffer = self._buffer[max(0, first_needed - buffer_start) :]
 
     def _is_settled(self, step: int) -> bool:
@@ -293,7 +301,8 @@ class AudioStepSampler(AudioSampler):
 class StreamingAudioStepSampler(AudioStepSampler):
     """For `every` without video: extends the grid during decoding, which spares a pass to find the audio's end.
 
-    The end shortens the last step, and may move its window. So a step waits until both have been decoded.
+    The end of the audio shortens the last step, and may move that step's window. So a step is cut only when both the
+    step and its window have been decoded.
     """
 
     _knows_end = False
@@ -327,6 +336,7 @@ class StreamingAudioStepSampler(AudioStepSampler):
         super().check_start(end, tolerance_seconds=tolerance_seconds)
 
     def push(self, sample: AudioChunk) -> Iterator[AudioExcerpt]:
+        """Buffer a chunk of audio. When it completes a step, extend the grid and yield the finished excerpts."""
         if self._start_seconds is None:
             self._start_seconds = sample.seconds
         self._decoded_end = sample.end_seconds

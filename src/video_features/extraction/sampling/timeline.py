@@ -33,7 +33,7 @@ Indices = npt.NDArray[np.intp]
 
 EPSILON = 1e-8  # seconds or frames: more than the error of float64 in a day of video, and less than any time base
 MAX_CODEC_PADDING_SECONDS = Fraction(1, 4)  # fills the last frame of audio, and must not start another step
-# How far into both a step and its window the point lies at which they line up.
+# A step and its window are aligned at this fraction of their lengths.
 ANCHOR_SHARES = {"start": Fraction(0), "center": Fraction(1, 2), "end": Fraction(1)}
 
 # Each file is scanned once, for all features and segments.
@@ -60,7 +60,10 @@ class FrameTimeline:
         self._tolerance = float(rounding) + EPSILON
 
     def _round_end(self, end: Fraction) -> Fraction:
-        """The last frame's start is rounded, and its duration may be cut off."""
+        """Snap the end to `count / fps` after the start, if rounded timestamps explain the difference.
+
+        The last frame's start may be rounded (one `_rounding`), and its duration may be truncated (two more).
+        """
         regular_end = self.start + self.count / self.fps
         return regular_end if abs(end - regular_end) <= 3 * self._rounding else end
 
@@ -91,7 +94,7 @@ class FrameTimeline:
         return int(self._edges[:-1].searchsorted(float(seconds) - EPSILON))
 
     def find_frames(self, segment: Segment) -> range:
-        """Return the frames of a time range (see `FrameRange`), or else the one that is displayed at its start."""
+        """Return the frames of a time range (see `FrameRange`), or else the frame displayed at its start."""
         inside = FrameRange(segment, self.fps).indices(self.count, self.times.start_of)
         if inside or not self.start <= segment.start < self.end:
             return inside
@@ -219,7 +222,7 @@ class StepGrid:
     Args:
         extent: The start and end of the video, or else of the audio, in seconds.
         timeline: None without video. No length may then be in frames.
-        default_window: Applies unless the user has chosen one. None is the step itself.
+        default_window: Applies unless the user has set `window`. With None, each window equals its step.
 
     Attributes:
         start: The start of the first step, in seconds.
@@ -302,6 +305,7 @@ class StepGrid:
         return min(self.frames.start + step * int(self._step.amount), self.frames.stop)
 
     def _get_window(self, step: int) -> Interval:
+        """Return a step's window: an interval of the requested length, aligned with the step at the anchor."""
         window = self._window
         in_frames = self._step.in_frames and (window is None or window.in_frames)
         if in_frames:

@@ -45,9 +45,9 @@ class FrameSource:
 
 
 class VisualSampler(Sampler):
-    """Selects every frame of the segment (see `FrameRange`), or else the one on screen. Subclasses select fewer.
+    """Selects every frame of the segment (see `FrameRange`), or else the frame on screen. Subclasses select fewer.
 
-    With `min_change`, the selected frames then pass through a `ChangeFilter`. All counts are those before it.
+    With `min_change`, the selected frames then pass through a `ChangeFilter`. Frames are counted before the filter.
 
     Args:
         limit: The maximum number of frames.
@@ -138,7 +138,7 @@ class VisualSampler(Sampler):
             yield frame
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield the frames that are selected once this one is known."""
+        """Yield the frames that are selected once `sample` has been decoded."""
         end = self._effective_end(sample)
         if self._locate(sample, end) == RangePosition.INSIDE:
             start = self.frame_range.effective_start(sample.seconds, end)

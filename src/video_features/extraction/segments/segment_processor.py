@@ -54,8 +54,8 @@ class Inference:
 
     get_host: Callable[[Stream], ModelHost]
     batcher: Batcher
-    batch_size: int | None  # the user's
-    item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # behind each stream's latest embedding
+    batch_size: int | None  # as requested by the user
+    item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # each stream's latest input shape
     window_counter: WindowCounter = field(default_factory=WindowCounter)
 
 
@@ -169,7 +169,7 @@ class SegmentProcessor:
         return self._defer_padded(key, embeddings)
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
-        """Yield the embeddings, but hold back a padded one until the next arrives: `drain` may drop the last one."""
+        """Yield the embeddings, but delay each padded embedding until the next: `drain` may drop it if it is last."""
         for embedding in embeddings:
             self._counts[key] += 1
             if key in self._padded:
@@ -217,7 +217,7 @@ class StreamChain:
         self._host = inference.get_host(stream)
         self._requested_batch_size = inference.batch_size
         self._batch_size = self._host.choose_batch_size(stream, inference.batch_size)
-        self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
+        self._items: deque[ItemRef] = deque()  # starts with the oldest item that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
         self._is_memory_checked = False
         self._item_bytes = 0  # after preprocessing; 0 until that is known
@@ -276,7 +276,7 @@ class StreamChain:
         self._running.clear()
 
     def _push_last(self, items: Sequence[InputItem], planner: WindowPlanner) -> Iterator[TimedEmbedding]:
-        """Add the last items if a sliding window needs them, and then the repeats that follow them."""
+        """Add the last items if a window needs them, and then the repeated items for a margin or for tail=cycle."""
         stream = self._stream
         before = planner.num_offered
         completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
@@ -313,6 +313,7 @@ class StreamChain:
             self._start_chunk(needed[start : start + size])
 
     def _start_chunk(self, items: Sequence[InputItem]) -> None:
+        """Start preprocessing a chunk of items. If too many chunks are in flight, first wait for the oldest chunk."""
         while self._pending_chunks and self._pending_chunks[0].done():
             self._pending_chunks.popleft()
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
@@ -320,7 +321,8 @@ class StreamChain:
                 wait_for_result(self._pending_chunks.popleft())
         chunk = PreprocessingChunk(self._stream, items, self._host)
         self._pending_chunks.append(chunk.preprocessed)
-        self._first_chunk = self._first_chunk or chunk.preprocessed
+        if self._first_chunk is None:
+            self._first_chunk = chunk.preprocessed
         if self._host.needs_item_size:  # once per model: its first batch must not be sized by a guess
             self._check_memory(wait=True)
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
@@ -424,7 +426,9 @@ class StreamChain:
 
     def _check_memory(self, *, wait: bool = False) -> None:
         """Once the first item is preprocessed, fit the batch size to its size, or raise SettingsError."""
-        if self._is_memory_checked or self._first_chunk is None or not (wait or self._first_chunk.done()):
+        if self._is_memory_checked or self._first_chunk is None:
+            return
+        if not wait and not self._first_chunk.done():
             return
         self._is_memory_checked = True
         try:

@@ -31,6 +31,7 @@ from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .temporal_pooling import SegmentPooler
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
+DURATION_TOLERANCE_SECONDS = 1  # times in a table may be rounded up to whole seconds
 SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
 
 
@@ -68,24 +69,36 @@ def warn_if_beyond_end(
     duration = duration or track.end_seconds
     if not duration:
         return
-    far = [segment for segment in segments if (segment.end or segment.start) > 2 * duration + 1]
-    if not far or (2 * len(far) < len(segments) and all(segment.start >= duration for segment in far)):
+    far = [segment for segment in segments if _get_last_time(segment) > 2 * duration + DURATION_TOLERANCE_SECONDS]
+    if not far:
+        return
+    is_minority = len(far) < len(segments) / 2
+    if is_minority and all(segment.start >= duration for segment in far):
         return  # a few stray segments yield no embeddings, and get their own warning
-    last = max(segment.end or segment.start for segment in far)
-    rates = {"frames": getattr(track, "fps", None), "ms": 1000}
-    units = [unit for unit, rate in rates.items() if rate and last / rate <= duration + 1]
-    if units:
-        columns = ", or ".join(f"start_{unit} and end_{unit}" for unit in units)
-        cause = f"if the times are in {' or '.join(units)}, name the columns {columns}"
-    else:
-        cause = "check that the times are in seconds and count from the start of this file"
+    last = max(map(_get_last_time, far))
+    cause = _suggest_time_unit(track, last, duration)
     source.warnings.add(
         f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"
     )
 
 
+def _get_last_time(segment: Segment) -> Fraction:
+    """Return the end of a segment, or its start if the segment is open-ended."""
+    return segment.end or segment.start
+
+
+def _suggest_time_unit(track: Track, last_time: Fraction, duration: Fraction) -> str:
+    """Return a hint that names the units in which `last_time` would lie within the video."""
+    rates = {"frames": getattr(track, "fps", None), "ms": 1000}
+    units = [unit for unit, rate in rates.items() if rate and last_time / rate <= duration + DURATION_TOLERANCE_SECONDS]
+    if not units:
+        return "check that the times are in seconds and count from the start of this file"
+    columns = ", or ".join(f"start_{unit} and end_{unit}" for unit in units)
+    return f"if the times are in {' or '.join(units)}, name the columns {columns}"
+
+
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
-    """Like `build_frame_filter`, but for thousands of segments: a time range is tested only against those near it."""
+    """Like `build_frame_filter`, but fast for thousands of segments: only the segments near a frame are tested."""
     ordered = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
     ordered.sort(key=lambda sampler: sampler.segment.start)
     if build_frame_filter(ordered) is None:
@@ -107,7 +120,7 @@ class MultiSegmentProcessor:
     def __init__(self, streams: Sequence[Stream], segmentation: Segmentation, inference: Inference) -> None:
         self._streams, self._segmentation, self._inference = streams, segmentation, inference
         self._num_started = 0
-        self._latest = Segment()  # the last one that has started
+        self._latest = Segment()  # the last segment that has started
         self._active: deque[_ActiveSegment] = deque()
         self._shapes: dict[str, tuple[int, ...]] = {}
         self.sample_counts: list[int] = []  # selected frames or audio samples of each segment that has ended
@@ -120,13 +133,16 @@ class MultiSegmentProcessor:
     def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
         """Start the segments that a sample reaches, feed it to all active ones, and yield the ready embeddings."""
         segments = self._segmentation.segments
-        if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found its end
+        if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found a cut
             self._latest = segments[self._num_started - 1]
             self._active[-1].shorten(self._latest)
         while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
             self._start_next()
         for active in self._active:
-            if not active.has_ended and not active.push(sample):
+            if active.has_ended:
+                continue
+            needs_more = active.push(sample)
+            if not needs_more:
                 self._end(active)
         while self._active and self._active[0].has_ended:
             if not self._active[0].processor.is_ready:
@@ -138,6 +154,7 @@ class MultiSegmentProcessor:
             yield from self._pop_embeddings(self._active[0])
 
     def end(self) -> KeyedEmbeddings:
+        """Signal the end of the input to all segments. Their remaining embeddings come from `drain`."""
         for active in self._active:
             if not active.has_ended:
                 self._end(active)
@@ -261,7 +278,10 @@ class _ActiveSegment:
                 self.embeddings.append((key, pooled))
 
     def _add(self, embeddings: KeyedEmbeddings) -> None:
-        """Clip or pool embeddings. Those that may overrun the segment wait, since its end may not be known yet."""
+        """Clip embeddings to the segment, or pool them.
+
+        An embedding that extends beyond the samples so far is held back, as the segment's end may not be known yet.
+        """
         self._unclipped += embeddings
         while self._unclipped and (self.has_ended or self._unclipped[0][1].span.end_seconds <= self._end):
             key, embedding = self._unclipped.popleft()

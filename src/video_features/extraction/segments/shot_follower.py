@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 # Usually, 200 to 400 frames are held: the detector's windows in flight, and 2 s in which two cuts may still merge.
 MAX_HELD_FRAMES = 512
-BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; twice that of an 8-bit one
+BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; an 8-bit frame needs half as much
 
 
 class ShotFollower:
@@ -52,7 +52,7 @@ class ShotFollower:
         joiner = None if detector is None else detector.get_joiner(SHOTS)
         self._tracker: ShotTracker | None = getattr(joiner, "tracker", None)
         self._held: deque[tuple[Frame, MemoryReservation]] = deque()
-        self._num_final = 0  # segments
+        self._num_final = 0  # the number of segments whose end is confirmed
         self._released_until = Fraction(0)  # frames that end before this time have been pushed
         self._has_overflowed = False
 
@@ -96,7 +96,7 @@ class ShotFollower:
             self._held.clear()
 
     def _update_segments(self) -> None:
-        """Append the shots that the detector has confirmed, and the one that is still open, to `segments`."""
+        """Append the shots that the detector has confirmed, and the shot that is still open, to `segments`."""
         tracker = self._tracker
         assert tracker is not None
         final = self._to_segments(*tracker.advance())

@@ -1,4 +1,4 @@
-"""Reduces several embeddings to one: those of a segment for `per`, and those of a window for `every` and `steps`."""
+"""Pools embeddings over time: over a segment for `per`, and over a step's window for `every` and `steps`."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from ..time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 
 class SegmentPooler:
-    """Reduces a segment's embeddings and class scores to their mean, or to those of the middle step.
+    """Reduces a segment's embeddings and class scores to their mean, or takes them from the middle step.
 
     With `weigh_by_duration`, for steps of different lengths, the mean is weighted by the time that each spends in the
-    segment, and the middle step is the one that covers its middle.
+    segment, and the middle step is the step that covers the segment's middle.
     """
 
     def __init__(self, stream: Stream, middle: Fraction, reduction: Reduction, *, weigh_by_duration: bool) -> None:
@@ -42,7 +42,10 @@ class SegmentPooler:
         self._padding = 0
 
     def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
-        self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
+        if self._nearest is None:
+            self._nearest = embedding
+        else:
+            self._nearest = min(self._nearest, embedding, key=self._distance_from_middle)
         weight = 1.0
         if self._weigh_by_duration:
             start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
@@ -56,7 +59,7 @@ class SegmentPooler:
     def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
         start, end = embedding.span.seconds, embedding.span.end_seconds
         if self._weigh_by_duration:
-            return max(start - self._middle, self._middle - end)  # negative for the step that covers it
+            return max(start - self._middle, self._middle - end)  # negative for the step that covers the middle
         return abs((start + end) / 2 - self._middle)
 
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
@@ -89,7 +92,9 @@ class StepPooler:
         self._index = 0  # of the next output
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        self._next = self._next or next(self._upcoming, ())
+        """Add the model's next output to every step that uses it, and yield the steps that are now complete."""
+        if not self._next:
+            self._next = next(self._upcoming, ())
         while self._next and self._next[0] <= self._index:
             self._open.append(_OpenStep(self._stream, self._grid, self._num_opened, self._next))
             self._num_opened += 1

@@ -30,7 +30,11 @@ class ComputedSteps:
 
     @classmethod
     def from_result(cls, result: object, name: str, start_seconds: float, end_seconds: float) -> ComputedSteps:
-        """`name` and the times apply unless the result has its own. Raises MediaError if it cannot be stored."""
+        """Validate and convert the result of `compute`. Raises MediaError if the result cannot be stored.
+
+        A bare array gets the key `name`. A result without its own times becomes a single time step from `start_seconds`
+        to `end_seconds`.
+        """
         named = result if isinstance(result, Mapping) else {name: result}
         values = {key: _to_array(key, value) for key, value in named.items()}
         times = [values.pop(key).astype(np.float64) for key in TIME_KEYS if key in values]
@@ -84,7 +88,7 @@ class ComputedSteps:
             )
 
     def convert(self, dtype: str) -> tuple[dict[str, Array], dict[str, Array]]:
-        """Return the values with floats in the `dtype` of the settings, and the scales of those that are quantized."""
+        """Convert the float arrays to `dtype`. Return all arrays, and the scales of the arrays quantized to int8."""
         values = dict(self.values)
         scales = {}
         for key, array in self.values.items():
@@ -108,7 +112,10 @@ class ComputedSteps:
 
 
 def _to_array(key: object, value: object) -> Array:
-    """Return a copy, since the model may reuse its buffer: of floats, or in an integer type that all formats have."""
+    """Convert one output of `compute` to an array of floats, uint8 or int64, which all formats can store.
+
+    The array is a copy, because the model may reuse its buffer.
+    """
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
         is_narrow_float = value.is_floating_point() and value.dtype != torch.float64  # NumPy has no bfloat16
@@ -119,7 +126,7 @@ def _to_array(key: object, value: object) -> Array:
         raise MediaError(cause, hints=hints)
     try:
         array = np.asarray(value)
-    except (ValueError, TypeError, RuntimeError) as error:  # a ragged list, or one of tensors on a GPU
+    except (ValueError, TypeError, RuntimeError) as error:  # a ragged list, or a list of tensors on a GPU
         raise MediaError(cause, hints=hints) from error
     if array.dtype.kind == "f":
         if not np.isfinite(array).all():
@@ -134,7 +141,7 @@ def _to_array(key: object, value: object) -> Array:
 
 
 def _check_keys(keys: Sequence[object]) -> None:
-    """Keys become the names of files and columns."""
+    """Raise MediaError unless every key can be used as the name of a file and of a column."""
     if not keys:
         raise MediaError("compute returns no values", hints=["add an array to its dictionary"])
     taken = {*RESERVED_KEYS, *(f"{key}{SCALE_SUFFIX}".casefold() for key in keys)}

@@ -94,7 +94,7 @@ class VideoExtractor(Extractor):
             self.functions.checkpoint = self._local_weights.path
         with _using_torch(device, computes=False):
             self.model = _call(self.functions.load_model, str(device))
-        get_memory_budget().limit = self._max_bytes  # `load` of a built-in model resets it
+        get_memory_budget().limit = self._max_bytes  # loading a built-in model in `load_model` resets the limit
         _warn_if_training(self.name, self.model)
         return super().load_on(device)
 
@@ -170,7 +170,7 @@ class VideoExtractor(Extractor):
 
 
 def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:
-    """Call one of the user's methods. An error gets the last line of its file that ran."""
+    """Call one of the user's methods. If it raises, add the failing line of the user's file to the error."""
     try:
         return method(*arguments)
     except (Exception, SystemExit) as error:
@@ -189,7 +189,10 @@ def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> An
 
 @contextmanager
 def _using_torch(device: Device, *, computes: bool) -> Iterator[None]:
-    """Give this thread the worker's cores and GPU, which `.cuda()` then means. On a CPU, PyTorch is not imported."""
+    """Limit PyTorch to the worker's cores in this thread, and make the worker's GPU the target of `.cuda()`.
+
+    With `computes`, gradients are disabled. On a CPU, nothing happens unless PyTorch has already been imported.
+    """
     with ExitStack() as stack:
         if device.type == "cuda" or "torch" in sys.modules:
             import torch
