@@ -1,7 +1,7 @@
 """Decoding of timestamped frames and audio from files, URLs, image folders and arrays.
 
 open_source.py        picks the reader for a source; source.py defines the interface that all readers implement
-media_file.py         the FFmpeg reader: container.py → stream_selection.py → file_track.py → video/, audio/
+containers/           the FFmpeg reader: container.py → stream_selection.py → file_track.py → video/, audio/
 formats/              readers for everything else, and HLS and WAV input that is rewritten for FFmpeg
 seeking/              segments and low frame rates without decoding every frame
 encoding/             writing clips and previews

@@ -118,7 +118,7 @@ class Frame:
         return isinstance(self._to_rgb, LazyFrame) and self._to_rgb.is_transposed
 
     def planes(self) -> YuvPlanes | None:
-        """Return the YUV planes, or None if only `rgb` is available. This does not depend on who has used `rgb`."""
+        """Return the YUV planes, or None if only `rgb` is available. Reading `rgb` first does not change the result."""
         with self._lock:
             return self._to_rgb.planes() if isinstance(self._to_rgb, LazyFrame) else None
 
@@ -382,13 +382,13 @@ class MediaSource(Protocol):
 
         If a track cannot be decoded or ends too early, a MediaError is yielded in place of its remaining samples.
 
-        With a segment, samples begin at or before its start, and are identical to those of a full read. The caller
-        picks those inside the segment, and removes the track from `tracks` when the segment is over.
+        With a segment, the samples begin at or before its start, and have the same values as in a full read. The caller
+        picks the samples inside the segment, and removes the track from `tracks` when the segment is over.
 
         Args:
-            tracks: Tracks to read. Removing one from this collection stops its decoding.
-            wants: Which frames are needed, if known. Other frames may lack pixels, and consecutive ones may be merged.
-            in_step: Interleave the tracks. Otherwise, one may be read to its end before another begins.
+            tracks: Tracks to read. Removing a track from this collection stops its decoding.
+            wants: Which frames are needed, if known. Other frames may lack pixels, or be merged with their neighbors.
+            in_step: Interleave the tracks. Otherwise, a track may be read to its end before the next track begins.
         """
 
     def __enter__(self) -> MediaSource: ...

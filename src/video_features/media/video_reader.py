@@ -1,6 +1,6 @@
 """`VideoReader`: the frames of an open source by index or by time, and its audio.
 
-With a time range, indices count from its first frame, whereas times remain those of the file:
+With a time range, indices count from the range's first frame, whereas times still count from the start of the file:
 
     frame of the file    0     1     2     3     4     5
     time range                     [0.08           )0.2
@@ -37,13 +37,13 @@ SAMPLE_BYTES = 4
 
 
 class VideoReader:
-    """An open video, or a time range of it. `open_video` returns one, and `VideoModel.read` gets one.
+    """An open video, or a time range of it, as returned by `open_video` and passed to `VideoModel.read`.
 
     Frames are RGB, as displayed. Indices count from the first frame of the time range, and seconds from the start of
     the file. Iterating yields each frame, uint8 (H, W, 3), in constant memory. Use a reader in one thread at a time.
 
     Attributes:
-        columns: The other cells of the video's row in its list, by column name. Those of CSV and .xlsx are strings.
+        columns: The other cells of the video's row in its list, by column name. Cells of CSV and .xlsx are strings.
     """
 
     def __init__(
@@ -128,7 +128,7 @@ class VideoReader:
         self._end_iteration()  # two decoders cannot take turns on one remote file
         self._iteration = iteration = self._decode(self._indices)
         for rgb in iteration:
-            yield rgb.copy()  # it may be the caller's own array, or read-only
+            yield rgb.copy()  # the frame may be read-only, or a view of the caller's own array
             self._check_open()
             if self._iteration is not iteration:
                 raise RuntimeError("another iteration over this video has begun; use itertools.tee or pairwise")
@@ -137,7 +137,7 @@ class VideoReader:
         """Decode frames by index. One call for many frames is much faster than many calls.
 
         Args:
-            indices: In any order, and with repeats. Negative ones count from the end.
+            indices: Frame indices in any order, which may repeat. Negative indices count from the end.
 
         Returns:
             uint8 (N, H, W, 3), identical to the frames of sequential decoding.
@@ -148,7 +148,7 @@ class VideoReader:
         """
         requested = [self._to_file_index(index) for index in indices]
         if not requested:
-            return self.get_frames_at([0])[:0]
+            return self.get_frames_at([0])[:0]  # an empty array with the right height and width
         rows_by_index = defaultdict[int, list[int]](list)
         for row, index in enumerate(requested):
             rows_by_index[index].append(row)
@@ -268,11 +268,12 @@ class VideoReader:
             position = bisect_left(wanted, start, key=get_start)
             return position < len(wanted) and get_start(wanted[position]) < end
 
-        has_packet_times = self._times.keyframes is not None
-        wants = is_wanted if has_packet_times and len(wanted) < len(starts) else None
+        has_packet_times = self._times.keyframes is not None  # only the packet index provides keyframes
+        can_skip_frames = has_packet_times and len(wanted) < len(starts)
+        wants = is_wanted if can_skip_frames else None
         with self._open_samples(track, wants) as samples:
             frames = self._number_frames(samples)
-            covered = range(0)
+            covered = range(0)  # the indices that the current frame stands for
             for index in wanted:
                 while index >= covered.stop:
                     covered, frame = next(frames)
@@ -299,7 +300,7 @@ class VideoReader:
                 samples.close()
 
     def _number_frames(self, frames: Iterable[Frame]) -> Iterator[tuple[range, Frame]]:
-        """Yield each frame with the indices that it stands for. Raises MediaError when asked for more."""
+        """Yield each frame with the indices that it stands for. Reading past the last frame raises MediaError."""
         times = self._times
         index = 0
         for frame in frames:
@@ -308,7 +309,7 @@ class VideoReader:
             if times.start_of(index) != frame.seconds:
                 raise self._explain_missing_frame(frame.seconds)
             stop = index + 1
-            if self._options.damaged == "drop":  # a frame also takes the place of the damaged ones after it
+            if self._options.damaged == "drop":  # a frame also replaces the damaged frames after it
                 stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
             yield range(index, stop), frame
             index = stop
@@ -321,7 +322,7 @@ class VideoReader:
         )
 
     def _count_declared_frame_bytes(self) -> int:
-        """Return 0 if only the first frame reveals the size: that of images, or of a crop."""
+        """Return the size of an RGB frame according to the header. For images and cropped frames, return 0."""
         stream = getattr(self._track, "stream", None)
         if stream is None or self._options.container_crop or self._box is not None:
             return 0
@@ -348,11 +349,11 @@ class VideoReader:
 def _resample_range(
     chunks: Iterator[AudioChunk], resampler: MonoResampler, segment: Segment
 ) -> npt.NDArray[np.float32]:
-    """Cut after resampling, so that a range has the same samples as the full track."""
+    """Return a segment's samples. They are cut after resampling, so that they equal the samples of the full track."""
     first = next(chunks)
     rate = resampler.rate
-    delay = first.seconds if first.seconds >= MIN_AUDIO_GAP_SECONDS else 0
-    origin = first.seconds - delay
+    delay = first.seconds if first.seconds >= MIN_AUDIO_GAP_SECONDS else 0  # a late start is filled with silence
+    origin = first.seconds - delay  # the time of sample 0
 
     def iter_blocks() -> Iterator[npt.NDArray[np.float32]]:
         yield np.zeros(round(delay * rate), np.float32)

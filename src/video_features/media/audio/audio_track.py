@@ -118,6 +118,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         return self._to_seconds(self.stream.duration - pre_skip)
 
     def duration(self) -> Fraction:
+        """Return the duration in seconds. If the file declares no end, all of the audio is decoded."""
         end = self.end_seconds
         if end is not None:
             return self._measure_duration(end) or end - self.start_seconds
@@ -143,7 +144,8 @@ class AudioFileTrack(FileTrack[AudioChunk]):
                 return (frame for packet in iter_packets(handle, stream) for frame in packet.decode())
 
             first = next(frames(), None)
-            handle.seek(int((end - 1) / self._time_base) + self._start_ticks, stream=stream)
+            last_second_ticks = int((end - 1) / self._time_base) + self._start_ticks
+            handle.seek(last_second_ticks, stream=stream)
             last = None
             for last in frames():  # noqa: B007  # only the final frame is needed
                 pass
@@ -216,8 +218,10 @@ class AudioFileTrack(FileTrack[AudioChunk]):
                 self.decoded_until = self.start_seconds if decoded.pts is None else self._to_seconds(decoded.pts)
             elif decoded.pts is not None and self._has_timestamps and not self._is_consecutive(decoded.pts, rate):
                 shift = self._shift(decoded.pts, Fraction(len(samples), rate))
-                yield from self._append_silence(shift, rate, layout, samples)
-                samples = samples[max(0, round(-shift * rate)) :]
+                if shift > 0:  # a gap
+                    yield from self._append_silence(shift, rate, layout, samples)
+                else:  # drop any samples that overlap the earlier audio
+                    samples = samples[round(-shift * rate) :]
             if decoded.pts is not None:
                 self._last_pts = decoded.pts
             self._next_pts = None if decoded.pts is None else decoded.pts + len(samples)

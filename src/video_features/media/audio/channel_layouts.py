@@ -1,4 +1,4 @@
-"""FFmpeg's channel layouts: those without a standard name, and the weight of each channel in a downmix."""
+"""Handles FFmpeg's custom channel layouts, and measures the weight of each channel in FFmpeg's downmix."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
     """Reduce the decoders' custom layouts to a channel count, and return them as {stream index: layout}.
 
     PyAV 17 frees the channel map of such a layout with every object that refers to it, which aborts the process. So no
-    codec context, frame or resampler may have one, and they are passed around only by name.
+    codec context, frame or resampler may have a custom layout, and such layouts are passed around only by name.
     """
     names = {}
     for stream in container.streams.audio:

@@ -34,7 +34,7 @@ class Downmixer:
         self._cancellation = _PhaseCancellationDetector()
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
-        """(n, channels) → (n,)."""
+        """Mix a chunk to mono: (n, channels) → (n,)."""
         channels, in_16_bits = self.settings
         waveform = chunk.samples / np.float32(INT16_FULL_SCALE) if in_16_bits else chunk.waveform
         count = waveform.shape[1]
@@ -100,7 +100,8 @@ class _PhaseCancellationDetector:
         powers = waveform[::POWER_STRIDE].var(axis=0)
         if powers.max() < AUDIBLE_POWER:
             return
-        if mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * (powers * np.square(weights)).sum():
+        uncorrelated_mix_power = (powers * np.square(weights)).sum()
+        if mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * uncorrelated_mix_power:
             self._first = None
             self._duration = Fraction(0)
             self._has_normal_audio = True
@@ -111,7 +112,7 @@ class _PhaseCancellationDetector:
             self._warn()
 
     def finish(self) -> None:
-        """Also warn about shorter audio, if all of it cancels out."""
+        """Warn about a cancellation of less than half a second, too, if the track has no other audible audio."""
         if not (self._has_warned or self._has_normal_audio):
             self._warn()
 

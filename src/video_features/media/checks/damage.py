@@ -30,27 +30,39 @@ class DamagedFrameHandler:
         self._policy = track.options.damaged
         self._fallback: Generator[Frame | MediaError, None, None] | None = None  # the single-threaded pass
         self._count = 0  # damaged frames in the segment
-        self._first_seconds = Fraction(0)  # the start of the first of them
+        self._first_seconds = Fraction(0)  # the start of the first damaged frame
         self._held: Frame | None = None  # the last intact frame, which is extended over dropped frames
         self._has_ended = False
         self._decoded_until = Fraction(0)
 
     def push(self, sample: Frame | MediaError) -> Iterator[Frame | MediaError]:
-        """Add the next frame, or the error that ends the track, and yield the frames to use."""
-        if self._fallback is None and isinstance(sample, GpuDecodeError):
-            self._track.container.warnings.add(str(sample))
-            self._fallback = _decode_single_threaded(self._track, self._decoded_until)
-        if self._fallback is None and isinstance(sample, Frame):
-            self._decoded_until = sample.end_seconds
-            can_retry = not self._track.container.is_live
-            if sample.is_damaged and can_retry and (self._count > 0 or not self._is_near_end(sample.seconds)):
-                self._fallback = _decode_single_threaded(self._track, sample.seconds)
+        """Add the next frame, or the error that ends the track, and yield the frames to use.
+
+        Once the single-threaded fallback pass has started, its frames replace the frames that are pushed.
+        """
+        if self._fallback is None:
+            self._start_fallback_if_needed(sample)
         if self._fallback is None:
             yield from self._apply_policy(sample)
-        else:  # keep pace with the other tracks, unless both passes would share one remote file
-            limit = 1 if self._track.container.is_local else None
-            for replacement in islice(self._fallback, limit):
-                yield from self._apply_policy(replacement)
+            return
+        # Take one frame per call, to keep pace with the other tracks. Two passes cannot take turns on a remote file,
+        # so for a remote file, the fallback pass runs to its end at once.
+        limit = 1 if self._track.container.is_local else None
+        for replacement in islice(self._fallback, limit):
+            yield from self._apply_policy(replacement)
+
+    def _start_fallback_if_needed(self, sample: Frame | MediaError) -> None:
+        """Start decoding on a single CPU thread after a GPU failure or at a damaged frame."""
+        if isinstance(sample, GpuDecodeError):
+            self._track.container.warnings.add(str(sample))
+            self._fallback = _decode_single_threaded(self._track, self._decoded_until)
+        elif isinstance(sample, Frame):
+            self._decoded_until = sample.end_seconds
+            if not sample.is_damaged or self._track.container.is_live:  # a live stream cannot be read again
+                return
+            may_be_partial_last_frame = self._count == 0 and self._is_near_end(sample.seconds)
+            if not may_be_partial_last_frame:
+                self._fallback = _decode_single_threaded(self._track, sample.seconds)
 
     def finish(self) -> Iterator[Frame | MediaError]:
         """Yield the frames that remain after the last `push`."""
@@ -72,7 +84,7 @@ class DamagedFrameHandler:
             )
 
     def _apply_policy(self, sample: Frame | MediaError) -> Iterator[Frame | MediaError]:
-        """Count a damaged frame, and yield what `damaged` makes of it: the frame, an error, or nothing yet."""
+        """Apply the `damaged` option. With "drop", the last intact frame is extended over damaged frames."""
         if self._has_ended:
             return
         if isinstance(sample, MediaError):
@@ -80,11 +92,7 @@ class DamagedFrameHandler:
             yield sample
             return
         if sample.is_damaged:
-            start, end = self._segment.overlap(sample.seconds, sample.end_seconds)
-            if start < end:
-                if not self._count:
-                    self._first_seconds = sample.seconds
-                self._count += 1
+            self._count_if_in_segment(sample)
         if self._has_damage and self._policy == "fail":
             self._has_ended = True
             yield MediaError(
@@ -101,6 +109,13 @@ class DamagedFrameHandler:
             self._held = sample
         elif self._held is not None:
             self._held = self._held.retimed(self._held.seconds, sample.end_seconds)
+
+    def _count_if_in_segment(self, damaged: Frame) -> None:
+        start, end = self._segment.overlap(damaged.seconds, damaged.end_seconds)
+        if start < end:
+            if self._count == 0:
+                self._first_seconds = damaged.seconds
+            self._count += 1
 
     def _release_held(self) -> Iterator[Frame]:
         held, self._held = self._held, None

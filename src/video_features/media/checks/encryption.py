@@ -14,7 +14,6 @@ from __future__ import annotations
 import io
 import re
 import struct
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
@@ -30,6 +29,8 @@ if TYPE_CHECKING:
 FAIRPLAY_ENTRIES = {b"drmi", b"drms", b"drmt"}
 ENCRYPTED_ENTRIES = FAIRPLAY_ENTRIES | {b"encv", b"enca", b"enct", b"encs", b"encm"}
 MAX_TABLE_BYTES = 1 << 20
+TABLE_HEADER_BYTES = 8  # in an MP4 table, the version, flags and entry count precede the entries
+CHUNK_ENTRY = struct.Struct(">3I")  # in `stsc`: first chunk, samples per chunk, 1-based description index
 # Matroska elements in a TrackEntry: ContentEncodings, ContentEncoding, ContentEncryption.
 CONTENT_ENCRYPTION = [bytes.fromhex(name) for name in ("6D80", "6240", "5035")]
 SAMPLE_AES_STREAM_TYPES = {0xC1, 0xC2, 0xCF, 0xDB}
@@ -118,9 +119,13 @@ def _detect_in_mp4(container: Container, stream: Any) -> Encryption | None:
     if all(schemes):
         return Encryption(scheme)
     spans = _find_encrypted_spans(chunks, schemes, [entry.timestamp for entry in stream.index_entries])
-    if not spans and not chunks[8:]:  # a fragmented file, of which FFmpeg uses only the first description
-        return None if schemes[0] else Encryption(scheme)
-    return Encryption(scheme, spans) if spans else None
+    if spans:
+        return Encryption(scheme, spans)
+    # A fragmented file has an empty chunk table. FFmpeg then uses only the first description.
+    is_fragmented = len(chunks) <= TABLE_HEADER_BYTES
+    if is_fragmented and not schemes[0]:
+        return Encryption(scheme)
+    return None
 
 
 def _read_box(file: IO[bytes], within: Element, *names: bytes) -> bytes:
@@ -138,7 +143,7 @@ def _parse_schemes(descriptions: bytes) -> Iterator[str | None]:
         schm   8: the scheme, 4 characters
         tenc   10: whether samples are encrypted by default
     """
-    for name, start, end in iter_boxes(io.BytesIO(descriptions), 8):
+    for name, start, end in iter_boxes(io.BytesIO(descriptions), TABLE_HEADER_BYTES):
         entry = descriptions[start:end]
         schm, tenc = entry.find(b"schm"), entry.find(b"tenc")
         is_clear = tenc >= 0 and entry[tenc + 10 : tenc + 11] == b"\0"  # encrypted sample groups show up in side data
@@ -152,15 +157,20 @@ def _parse_schemes(descriptions: bytes) -> Iterator[str | None]:
 
 def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[int]) -> list[tuple[int, float]]:
     """Return the encrypted DTS ranges, given the `stsc` payload, each description's scheme and each sample's DTS."""
-    # Each entry is (first chunk, samples per chunk, 1-based description index).
-    entries = [struct.unpack_from(">3I", chunks, at) for at in range(8, len(chunks) - 11, 12)]
-    starts = [0]
-    for (first, samples, _), (following, _, _) in pairwise(entries):
-        starts.append(starts[-1] + (following - first) * samples)
+    if not ticks:
+        return []
+    offsets = range(TABLE_HEADER_BYTES, len(chunks) - CHUNK_ENTRY.size + 1, CHUNK_ENTRY.size)
+    entries = [CHUNK_ENTRY.unpack_from(chunks, offset) for offset in offsets]
+    starts = [0]  # the index of each entry's first sample
+    for (first_chunk, samples_per_chunk, _), (next_chunk, _, _) in pairwise(entries):
+        starts.append(starts[-1] + (next_chunk - first_chunk) * samples_per_chunk)
+    stops = [*starts[1:], len(ticks)]
+    encrypted_descriptions = {number for number, scheme in enumerate(schemes, 1) if scheme}
+    last_step = ticks[-1] - ticks[-2] if len(ticks) > 1 else 0
+    past_the_end = ticks[-1] + last_step  # FFmpeg may have left the encrypted samples out of its index
     spans = []
-    for start, stop, (_, _, description) in zip(starts, [*starts[1:], len(ticks)], entries, strict=False):
-        if 0 < description <= len(schemes) and schemes[description - 1] and ticks:
-            past_the_end = 2 * ticks[-1] - ticks[max(0, len(ticks) - 2)]  # one step after the last indexed sample
+    for start, stop, (_, _, description) in zip(starts, stops, entries, strict=False):
+        if description in encrypted_descriptions:
             begin = ticks[start] if start < len(ticks) else past_the_end
             end = ticks[stop] if stop < len(ticks) else float("inf")
             spans.append((begin, end))
@@ -168,7 +178,7 @@ def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[
 
 
 def _get_stream_type(stream: Any) -> int:
-    """Return the type of a transport stream's stream, which FFmpeg reports as the first byte of the codec tag."""
+    """Return the MPEG-TS stream type, which FFmpeg reports as the first byte of the codec tag."""
     try:
         return ord(stream.codec_context.codec_tag[0])
     except UnicodeDecodeError as error:  # PyAV 17 decodes the tag as ASCII
@@ -176,19 +186,22 @@ def _get_stream_type(stream: Any) -> int:
 
 
 def _detect_in_transport_stream(container: Container, stream: Any) -> str | None:
-    """Return the scheme of a fully scrambled stream. Warns about a partly scrambled one, whose parts FFmpeg skips."""
+    """Return the scheme of a fully scrambled stream. If only parts are scrambled, warn that FFmpeg skips them."""
     if stream.codec_context is not None and _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
         return "SAMPLE-AES"
-    is_scrambled: Counter[bool] = Counter()
+    scrambled_flags: list[bool] = []  # one for each inspected packet
     with container.open_binary() as file:
         last = max(0, file.seek(0, io.SEEK_END) - SCRAMBLING_PROBE_BYTES)
         probes = TS_PROBE_COUNT if container.is_local else 1
         for start in {k * last // (TS_PROBE_COUNT - 1) for k in range(probes)}:
             file.seek(start)
-            is_scrambled.update(_read_scrambling_flags(file.read(SCRAMBLING_PROBE_BYTES), stream.id))
-    if is_scrambled[True] and is_scrambled[False]:
-        container.warnings.add(f"parts of the {stream.type} are encrypted (scrambled) and are skipped")
-    return "scrambled" if is_scrambled[True] and not is_scrambled[False] else None
+            scrambled_flags += _read_scrambling_flags(file.read(SCRAMBLING_PROBE_BYTES), stream.id)
+    if not any(scrambled_flags):
+        return None
+    if all(scrambled_flags):
+        return "scrambled"
+    container.warnings.add(f"parts of the {stream.type} are encrypted (scrambled) and are skipped")
+    return None
 
 
 def _read_scrambling_flags(data: bytes, pid: int) -> list[bool]:

@@ -12,7 +12,7 @@ POINTERS = {
 
 
 def describe_pointer(head: bytes) -> str:
-    """Return a message if these first bytes are those of a pointer file, or else ""."""
+    """Return a message if a file's first bytes show that it is a pointer file, or else ""."""
     return next((message for start, message in POINTERS.items() if head.startswith(start)), "")
 
 

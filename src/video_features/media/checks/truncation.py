@@ -59,7 +59,8 @@ def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
                 return True
     if container.format == MP4 and _last_indexed_byte(container) > size:
         return True
-    return container.format == "aiff" and end < size - 1  # its sizes wrap around at 4 GB
+    # AIFF's sizes wrap around at 4 GB, so any data after the last chunk and its padding byte would go unread.
+    return container.format == "aiff" and end < size - 1
 
 
 def _last_indexed_byte(container: Container) -> int:

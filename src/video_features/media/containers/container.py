@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If that has an `av_options` method, the
+# An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If the file has an `av_options` method, the
 # method supplies extra arguments for `av.open`.
 AvInput = str | IO[bytes]
 
@@ -88,7 +88,7 @@ class Container:
         return self.handle.duration * MICROSECOND if self.handle.duration else None
 
     def start_ticks(self, stream: Any) -> int:
-        """Return a stream's timestamp at 0 s. As in FFmpeg's tools, the container's start rounded to a tick."""
+        """Return a stream's timestamp at 0 s: the container's start, rounded to a tick as in FFmpeg's tools."""
         if not stream.time_base:
             return 0
         if self.handle.start_time is None and abs(stream.start_time or 0) * stream.time_base > MAX_SECONDS:

@@ -35,7 +35,7 @@ MAX_MISSING_SECONDS = 1
 MAX_LOST_SECONDS = Fraction(1, 4)
 END_ROUNDING_SECONDS = Fraction(1, 40)  # an intact stream may end this early: less than a frame, or one AAC packet
 MAX_INDEX_MISMATCH_SAMPLES = 2  # an MP4 index that is this close to the header confirms it
-BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal in these, so that much is tolerated anywhere
+BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal here, so MAX_LOST_SECONDS is tolerated mid-stream too
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class FileTrack(Generic[S]):
         self.decoded_until: Fraction | None = None  # seconds; None before the first sample
         self._start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
-        self._failed_pts: int | None = None  # of the packet that caused it
+        self._failed_pts: int | None = None  # the PTS of the packet that caused the error
         self._last_tick = self._start_ticks  # the end of the packets so far
         self._last_packet: Packet[Any] | None = None
         self._read_failed = False  # the file could not be read to its end
@@ -121,18 +121,26 @@ class FileTrack(Generic[S]):
         entries: Any = stream.index_entries
         if self.container.format != MP4 or len(entries) < 2:
             return None
-        step = Fraction(entries[-1].timestamp - entries[0].timestamp, len(entries) - 1)
-        ticks = entries[-1].timestamp - entries[0].timestamp + step
-        if not stream.frames and ticks + step / 2 < (stream.duration or 0):
+        span = entries[-1].timestamp - entries[0].timestamp
+        sample_ticks = Fraction(span, len(entries) - 1)  # the average duration of a sample
+        indexed_ticks = span + sample_ticks
+        header_ticks = stream.duration or 0
+        if not stream.frames and indexed_ticks + sample_ticks / 2 < header_ticks:
             return None  # the index of a fragmented file (DASH) that grows as the fragments are read
-        if len(entries) == stream.frames and abs(ticks - (stream.duration or 0)) <= MAX_INDEX_MISMATCH_SAMPLES * step:
+        has_same_duration = abs(indexed_ticks - header_ticks) <= MAX_INDEX_MISMATCH_SAMPLES * sample_ticks
+        if has_same_duration and len(entries) == stream.frames:
             return None
-        visible = [k for k, entry in enumerate(entries) if not entry.is_discard]
+        return self._summarize_visible_entries(entries, sample_ticks)
+
+    def _summarize_visible_entries(self, entries: Any, sample_ticks: Fraction) -> IndexSummary | None:
+        """Summarize the index entries that no edit list hides, or return None if all entries are hidden."""
+        visible = [index for index, entry in enumerate(entries) if not entry.is_discard]
         if not visible:
             return None
-        ticks = entries[visible[-1]].timestamp - entries[visible[0]].timestamp + step
-        hides_middle = len(visible) <= visible[-1] - visible[0]
-        hides_start = visible[0] * step * stream.time_base > MAX_LOST_SECONDS
+        first, last = visible[0], visible[-1]
+        ticks = entries[last].timestamp - entries[first].timestamp + sample_ticks
+        hides_middle = len(visible) < last - first + 1
+        hides_start = first * sample_ticks * self.stream.time_base > MAX_LOST_SECONDS
         return IndexSummary(len(visible), round(ticks), is_edited=hides_middle or hides_start)
 
     @contextmanager
@@ -202,7 +210,12 @@ class FileTrack(Generic[S]):
         if declared is None:  # use the end of the container, which any of its streams may reach
             declared = self.container.end_seconds
             end = max(end, file_end)
-        if declared is None or self.is_end_estimated or end + END_ROUNDING_SECONDS >= declared:
+        if declared is not None and not self.is_end_estimated:
+            self._check_reaches_declared_end(end, declared)
+
+    def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
+        """Warn if the stream ends early. Raise MediaError if truncation has cost more than `MAX_LOST_SECONDS`."""
+        if end + END_ROUNDING_SECONDS >= declared:
             return
         if end + MAX_LOST_SECONDS >= declared:
             if self.lacks_bytes():  # a fragmented file declares only the fragments that it has, so more may be lost
@@ -210,7 +223,7 @@ class FileTrack(Generic[S]):
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
         if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
-            raise MediaError(f"{location}: truncated: it {ends_early}")
+            raise MediaError(f"{self.container.location}: truncated: it {ends_early}")
         self.container.warnings.add(f"the {self.kind} {ends_early}")
 
     def lacks_bytes(self) -> bool:
@@ -227,7 +240,10 @@ class FileTrack(Generic[S]):
         return has_undecoded_packets or self._read_failed or is_truncated(self.container, self._last_packet)
 
     def _check_loss(self, ticks: int | None) -> None:
-        """Raise MediaError if the loss before the sample at `ticks` is too long or, outside broadcasts, mid-stream."""
+        """After a decoding error, judge the data that was lost before the next good sample, whose PTS is `ticks`.
+
+        A short loss at either end of the stream, or anywhere in a broadcast, is a warning. Otherwise, raise MediaError.
+        """
         assert self._error is not None
         if ticks is not None and self._failed_pts is not None and ticks < self._failed_pts:
             return  # decoders delay their output: this sample comes from a packet before the one that failed
@@ -307,13 +323,18 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     except FFMPEG_ERRORS as error:
         raise decoding_error(container.location, container.latest_seconds(ends), error) from error
     for track in reading.values():
-        held = () if read_error is None else track.flush_after_error(read_error)
-        try:
-            for sample in chain(held, track.finish(container.latest_seconds(ends))):
-                yield track, sample
-                del sample
-        except MediaError as error:
-            yield track, error
+        yield from _finish_track(track, container.latest_seconds(ends), read_error)
+
+
+def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Exception | None) -> TrackSamples:
+    """Yield the samples that a track still holds at the end of the file, then a MediaError if it is incomplete."""
+    held = () if read_error is None else track.flush_after_error(read_error)
+    try:
+        for sample in chain(held, track.finish(file_end)):
+            yield track, sample
+            del sample  # free a large frame before the next one is decoded
+    except MediaError as error:
+        yield track, error
 
 
 def decode_track(track: FileTrack[Any]) -> Iterator[Any]:

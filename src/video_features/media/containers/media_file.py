@@ -12,7 +12,7 @@ from ..audio.audio_track import AudioFileTrack
 from ..checks.damage import DamagedFrameHandler
 from ..identification.identity import Identity
 from ..seeking.packet_index import read_frame_times
-from ..seeking.seek import decode_from
+from ..seeking.seek import FramesOrError, decode_from
 from ..seeking.sparse_decoding import decode_sparsely
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, FramePredicate, ReadOptions, SourceWarnings, Track
 from ..timeline.segments import Segment
@@ -84,13 +84,8 @@ class MediaFile:
     def samples(
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
-        # Two cases need a handler from the start: damaged=drop must hold back each frame, and a GPU decoder may hand
-        # over to the CPU. Other tracks get one at their first damaged frame.
-        handlers = {
-            track: DamagedFrameHandler(track, self.segment)
-            for track in tracks
-            if isinstance(track, VideoFileTrack) and (track.options.damaged == "drop" or track.options.gpu is not None)
-        }
+        """See `MediaSource.samples`. From its first damaged frame on, a track goes through a `DamagedFrameHandler`."""
+        handlers = self._create_initial_handlers(tracks)
         try:
             for samples in self._passes(tracks, wants, in_step=in_step):
                 for track, sample in samples:
@@ -106,6 +101,17 @@ class MediaFile:
         finally:
             for handler in handlers.values():
                 handler.close()
+
+    def _create_initial_handlers(self, tracks: Collection[Track]) -> dict[VideoFileTrack, DamagedFrameHandler]:
+        """Return handlers for the tracks that need one before any frame is damaged.
+
+        With damaged=drop, each frame must be held back. A GPU decoder may have to hand over to the CPU.
+        """
+        return {
+            track: DamagedFrameHandler(track, self.segment)
+            for track in tracks
+            if isinstance(track, VideoFileTrack) and (track.options.damaged == "drop" or track.options.gpu is not None)
+        }
 
     def _passes(
         self, tracks: Collection[Track], wants: FramePredicate | None, *, in_step: bool
@@ -135,31 +141,34 @@ class MediaFile:
         wants: FramePredicate | None,
         pending: list[FileTrack[Any]],
     ) -> TrackSamples:
-        """Yield only the wanted frames, or those from the segment's start on, and remove the track from `pending`.
+        """Yield a track's frames by a method that skips decoding work. On success, remove the track from `pending`.
 
         Yields nothing if the entire video must be decoded. Audio never seeks: its decoder state, resampling and gap
         filling depend on everything before, so it is read from the beginning in a pass that decodes no frames.
         """
         if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
             return
-        damaged = track.options.damaged  # "drop" and "fail" must see every frame
+        for reader in self._list_seeking_readers(track, wants):
+            with closing(reader):
+                frame = next(reader, None)
+                if frame is None:  # this reader cannot be exact
+                    continue
+                if track.options.damaged == "drop" and isinstance(frame, Frame) and frame.is_damaged:
+                    continue  # replacing this frame needs the previous frame, which the reader has skipped
+                pending.remove(track)
+                yield track, frame
+                del frame  # free a large frame before the next one is decoded
+                yield from _while_requested(track, tracks, reader)
+                return
+
+    def _list_seeking_readers(self, track: VideoFileTrack, wants: FramePredicate | None) -> list[FramesOrError]:
+        """Return the generators to try, fastest first: only the wanted frames, or all from the segment's start."""
         readers = []
-        if wants is not None and damaged == "keep":
+        if wants is not None and track.options.damaged == "keep":  # "drop" and "fail" must see every frame
             readers.append(decode_sparsely(track, self.segment, wants))
         if self.segment is not None and self.segment.start:
             readers.append(decode_from(track, self.segment.start))
-        for reader in readers:
-            with closing(reader):
-                for frame in reader:
-                    if track in pending:  # this is the first frame; a reader that cannot be exact yields nothing
-                        if damaged == "drop" and isinstance(frame, Frame) and frame.is_damaged:
-                            break  # the previous frame is needed to replace it
-                        pending.remove(track)
-                    yield track, frame
-                    if track not in tracks:
-                        return
-            if track not in pending:
-                return
+        return readers
 
 
 def _while_requested(track: Track, tracks: Collection[Track], samples: Iterator[Any]) -> TrackSamples:

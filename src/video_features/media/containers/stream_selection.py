@@ -1,8 +1,8 @@
-"""Selects the stream to read: the one that the user specifies, or the one that the ffmpeg command would select."""
+"""Selects the stream to read, by the user's index or language, or else as the ffmpeg command would."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any
 
 from av.stream import Disposition
@@ -41,7 +41,10 @@ def select_video_stream(container: Container, selector: str | None) -> Any:
 
     def rank(stream: Any) -> tuple[bool, bool, bool, int]:
         weight = _pixel_count(stream) + (DEFAULT_STREAM_BONUS_PIXELS if _is_default(stream) else 0)
-        return stream.codec_context is not None, stream.index not in stills, stream.index in early | preferred, weight
+        has_decoder = stream.codec_context is not None
+        is_moving = stream.index not in stills
+        is_early_or_default = stream.index in early or stream.index in preferred
+        return has_decoder, is_moving, is_early_or_default, weight
 
     return _select_best(container, "video", matches, rank, stills)
 
@@ -102,7 +105,7 @@ def _select_best(
     if best.index in schemes:
         raise MediaError(encryption_message(container, best, schemes[best.index]))
     others = [_describe_stream(stream, stills) for stream in streams if stream is not best]
-    if others and not container.is_heif:  # there, the others are the cover and the alpha channel
+    if others and not container.is_heif:  # in HEIF, the other streams are the cover and the alpha channel
         container.warnings.add(
             f"using {kind} stream {_describe_stream(best, stills)} of {len(streams)}, not {', '.join(others)}",
             hints=[Hint("{} selects another", Setting(f"{kind}_stream"))],
@@ -119,38 +122,47 @@ def _find_encrypted(container: Container, streams: Sequence[Any]) -> dict[int, s
 
 
 def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[int]) -> tuple[set[int], set[int]]:
-    """Return the indices of the streams that start early in the file, and of those with a single frame.
+    """Return two sets of stream indices: the streams that start early in the file, and the single images.
 
     Streams without a declared frame count are read up to their second frame. A remote file is read beyond its first
     seconds only for the `preferred` streams.
     """
     early: set[int] = set()
-    counts = {stream.index: stream.frames for stream in streams}
-    unknown = {index for index, frames in counts.items() if not frames}
-    awaited = unknown if container.is_local else unknown & preferred
-    start = None
-    size = 0
-    is_early = True
+    frame_counts = {stream.index: stream.frames for stream in streams}
+    undeclared = {stream.index for stream in streams if not stream.frames}
+    awaited = undeclared if container.is_local else undeclared & preferred
     with container.probe() as handle:
-        for packet in iter_packets(handle, *(handle.streams[index] for index in counts)):
-            if not packet.size:
-                continue
-            seconds = (packet.dts or 0) * (packet.time_base or 0)
-            size += packet.size
-            if start is None:
-                start = seconds
-            is_early = is_early and seconds - start <= PROBED_SECONDS and size <= PROBED_BYTES
+        packets = iter_packets(handle, *(handle.streams[index] for index in frame_counts))
+        for stream_index, is_early in _mark_early_packets(packets):
+            if stream_index in undeclared:
+                frame_counts[stream_index] += 1
             if is_early:
-                early.add(packet.stream_index)
-            if packet.stream_index in unknown:
-                counts[packet.stream_index] += 1
-            if not is_early and all(counts[index] > 1 for index in awaited):
+                early.add(stream_index)
+            elif all(frame_counts[index] > 1 for index in awaited):
                 break
-    return early, {index for index, count in counts.items() if count <= 1}
+    stills = {index for index, count in frame_counts.items() if count <= 1}
+    return early, stills
+
+
+def _mark_early_packets(packets: Iterable[Any]) -> Iterator[tuple[int, bool]]:
+    """Yield each packet's stream index, and whether the packet is in the part of the file that ffmpeg probes."""
+    start = None
+    total_bytes = 0
+    is_early = True
+    for packet in packets:
+        if not packet.size:
+            continue
+        seconds = (packet.dts or 0) * (packet.time_base or 0)
+        total_bytes += packet.size
+        if start is None:
+            start = seconds
+        if seconds - start > PROBED_SECONDS or total_bytes > PROBED_BYTES:
+            is_early = False
+        yield packet.stream_index, is_early
 
 
 def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
-    """For example, `1 (h264, 640×360, eng)`."""
+    """Describe a stream for a message, as in `1 (h264, 640×360, eng)`."""
     facts = [_describe_codec(stream).removeprefix(f"{stream.type} (").removesuffix(")")]
     if stream.codec_context is not None and stream.type == "video":
         facts.append(f"{stream.codec_context.width}×{stream.codec_context.height}")
@@ -163,7 +175,7 @@ def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
 
 
 def _describe_codec(stream: Any) -> str:
-    """For example, `audio (aac)`."""
+    """Describe a stream's type and codec, as in `audio (aac)`."""
     kind = "cover art" if stream.disposition & COVER_ART else stream.type
     context = stream.codec_context
     return str(kind) if context is None else f"{kind} ({context.codec.canonical_name})"

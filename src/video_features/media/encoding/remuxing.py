@@ -79,7 +79,7 @@ class CopyRange:
         packets: `{PTS: DTS}` in decoding order. The first is a keyframe.
         first_pts: The PTS of the first displayed frame.
         frames: The number of displayed frames.
-        widened_seconds: How much is added before the range's first frame, and after its last one.
+        widened_seconds: How much is added before the range's first frame, and after its last frame.
     """
 
     packets: dict[int, int]
@@ -112,11 +112,7 @@ class CopyPlanner:
         """
         index = self._index
         times = self._times
-        container = self._track.container
-        missing = (self._track.declared_end() or 0) - index.file_end
-        is_truncated = missing > MAX_MISSING_SECONDS or (missing > MAX_LOST_SECONDS and self._track.lacks_bytes())
-        if is_truncated and (segment.end is None or segment.end > times.end):
-            raise MediaError(f"{container.location}: truncated: it ends at {float(times.end):.2f} s")
+        self._check_not_truncated(segment)
         wanted = FrameRange(segment, self._track.fps).indices(len(times.starts), times.start_of)
         if not wanted:
             return None
@@ -127,25 +123,46 @@ class CopyPlanner:
         first = bisect_left(index.display_order, index.pts[keyframe], key=index.pts.__getitem__)
         if first >= wanted.stop:
             return None
-        # Take packets until their frames fill the display indices [first, stop) without a hole.
-        pts = []
-        count = 0
-        stop = wanted.stop
-        for packet in range(keyframe, len(index.pts)):
-            if index.pts[packet] < index.pts[keyframe]:  # a leading frame of an open GOP needs the previous GOP
-                continue
-            pts.append(index.pts[packet])
-            if packet in self._rank:
-                count += 1
-                stop = max(stop, self._rank[packet] + 1)
-            if count == stop - first:
-                break
-        else:
-            raise _timestamp_error(self._track)
+        pts, stop = self._collect_packets(keyframe, first, wanted.stop)
         start, end = times.starts[first], times.start_of(stop)
-        widened = max(Fraction(0), times.starts[wanted[0]] - start), end - times.start_of(wanted.stop)
-        packets = dict(zip(pts, _derive_dts(pts), strict=True))
-        return CopyRange(packets, index.pts[index.display_order[first]], count, start, end, widened)
+        added_before = max(Fraction(0), times.starts[wanted[0]] - start)
+        added_after = end - times.start_of(wanted.stop)
+        return CopyRange(
+            packets=dict(zip(pts, _derive_dts(pts), strict=True)),
+            first_pts=index.pts[index.display_order[first]],
+            frames=stop - first,
+            start_seconds=start,
+            end_seconds=end,
+            widened_seconds=(added_before, added_after),
+        )
+
+    def _check_not_truncated(self, segment: Segment) -> None:
+        """Raise MediaError if the segment reaches into the missing part of a truncated file."""
+        end = self._times.end
+        missing = (self._track.declared_end() or 0) - self._index.file_end
+        is_truncated = missing > MAX_MISSING_SECONDS or (missing > MAX_LOST_SECONDS and self._track.lacks_bytes())
+        if is_truncated and not segment.ends_by(end):
+            raise MediaError(f"{self._track.container.location}: truncated: it ends at {float(end):.2f} s")
+
+    def _collect_packets(self, keyframe: int, first: int, stop: int) -> tuple[list[int], int]:
+        """Take packets from a keyframe on, until their frames fill the display indices [first, stop) without a hole.
+
+        Returns:
+            The packets' PTS in decoding order, and the final `stop`, which grows if a B-frame needs a later frame.
+        """
+        all_pts = self._index.pts
+        taken_pts = []
+        num_frames = 0
+        for packet in range(keyframe, len(all_pts)):
+            if all_pts[packet] < all_pts[keyframe]:  # a leading frame of an open GOP needs the previous GOP
+                continue
+            taken_pts.append(all_pts[packet])
+            if packet in self._rank:  # the packet is displayed
+                num_frames += 1
+                stop = max(stop, self._rank[packet] + 1)
+            if num_frames == stop - first:
+                return taken_pts, stop
+        raise _timestamp_error(self._track)
 
 
 class Remuxer:
@@ -177,7 +194,7 @@ class Remuxer:
         self.missing_packets -= 1
 
     def add_audio(self, packet: Packet[Any]) -> None:
-        """Write a packet if it overlaps the range, or is the one before, which the decoder needs."""
+        """Write a packet if it overlaps the range. The decoder also needs the last packet before the range."""
         if packet.pts is None:
             return
         start = self._source.to_seconds(packet.stream, packet.pts)
@@ -219,7 +236,7 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
     """Return the suffix of the most common container that holds these tracks. Trial copies are written to `scratch`.
 
     Raises:
-        MediaError: There is none.
+        MediaError: No container can hold the tracks.
     """
     source = video.container
     codecs = [track.stream.codec_context.codec.canonical_name for track in (video, audio) if track is not None]
@@ -250,7 +267,7 @@ def _timestamp_error(track: VideoFileTrack) -> MediaError:
 
 
 def _decodes_in_order(track: VideoFileTrack) -> bool:
-    """Return whether the first frames have ascending times. If so, packets in display order are no fault."""
+    """Return whether the first decoded frames have ascending times, which shows that the packets' PTS are real."""
     with track.reopen() as reopened:
         for _ in islice(decode_track(reopened), CHECKED_FRAMES):
             pass
@@ -265,7 +282,7 @@ def _derive_dts(pts: list[int]) -> list[int]:
 
 
 def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: str, scratch: Path) -> bool:
-    """Return whether the first packets decode from a copy as from the source. Muxers accept more than they can hold."""
+    """Write a short trial copy, and check that it decodes like the source. Muxers accept codecs that they garble."""
     with video.container.reopen() as source:
         streams = [source.handle.streams[track.stream.index] for track in (video, audio) if track is not None]
         packets = _read_first_packets(source.handle, streams)
@@ -274,11 +291,7 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
             with open_output(scratch, suffix) as output:
                 copies = _add_streams(output, suffix, video, audio)
                 for kind, stream in copies.items():
-                    ticks = 0
-                    for packet in packets[kind]:
-                        packet.stream, packet.pts, packet.dts = stream, ticks, ticks
-                        ticks += packet.duration or 1
-                        output.mux(packet)
+                    _mux_from_zero(output, stream, packets[kind])
             with av.open(f"file:{scratch}", metadata_errors="replace") as copy:
                 streams = [*copy.streams.video, *copy.streams.audio]
                 detach_custom_layouts(copy)
@@ -290,10 +303,21 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
             return False
 
 
+def _mux_from_zero(output: OutputContainer, stream: Any, packets: list[Packet[Any]]) -> None:
+    """Write packets to a stream, with consecutive timestamps that start at 0."""
+    ticks = 0
+    for packet in packets:
+        packet.stream, packet.pts, packet.dts = stream, ticks, ticks
+        ticks += packet.duration or 1
+        output.mux(packet)
+
+
 def _read_first_packets(container: InputContainer, streams: list[Any]) -> dict[str, list[Packet[Any]]]:
-    """Return {kind: packets}. Those of the video begin with a keyframe."""
+    """Return the first packets of each stream, by "video" or "audio". The video packets begin with a keyframe."""
+    if not streams:
+        return {}
     packets: dict[str, list[Packet[Any]]] = {stream.type: [] for stream in streams}
-    for packet in islice(iter_packets(container, *streams), MAX_SEARCHED_PACKETS if streams else 0):
+    for packet in islice(iter_packets(container, *streams), MAX_SEARCHED_PACKETS):
         found = packets[packet.stream.type]
         can_start = packet.is_keyframe or packet.stream.type == "audio"
         if packet.size and (found or can_start) and len(found) < TRIAL_PACKETS:
@@ -319,7 +343,10 @@ def _describe_decoding(stream: Any, packets: list[Packet[Any]]) -> object:
 def _add_streams(
     container: OutputContainer, suffix: str, video: VideoFileTrack, audio: AudioFileTrack | None
 ) -> dict[str, Any]:
-    """Return {kind: stream}. The template supplies rotation, crop, color and HDR metadata, but not what is set here."""
+    """Add an output stream for each track, and return the streams by "video" or "audio".
+
+    PyAV's template copies rotation, crop, color and HDR metadata. Tags and the pixel aspect ratio are copied here.
+    """
     streams: dict[str, Any] = {}
     tracks: list[FileTrack[Any]] = [video] if audio is None else [video, audio]
     for track in tracks:
@@ -338,7 +365,7 @@ def _add_streams(
 
 
 def _needs_display_size(video: VideoFileTrack, suffix: str) -> bool:
-    """Matroska's muxer takes the pixel aspect ratio from a field that PyAV cannot set."""
+    """Return whether `_write_display_size` must patch the file. PyAV cannot set Matroska's pixel aspect ratio."""
     return suffix == ".mkv" and (get_pixel_aspect(video) != 1 or has_container_aspect(video))
 
 

@@ -22,7 +22,7 @@ from av.video.reformatter import ColorRange
 from ..source import DecodedFrame, Frame
 
 MAX_TIMESCALE = 60_000  # ticks per second; about the finest that MPEG-4 Part 2 allows
-MAX_RATE_DENOMINATOR = 1001  # that of the NTSC rates
+MAX_RATE_DENOMINATOR = 1001  # the denominator of the NTSC rates
 COLOR_TAGS = ("colorspace", "color_range", "color_primaries", "color_trc")
 # The index comes first, so that playback can start during a download. Edit lists are in milliseconds by default, which
 # can hide a short last frame.
@@ -84,7 +84,7 @@ class VideoEncoder:
         context.thread_type = "AUTO"  # PyAV's default splits each frame into slices, which is slower and larger
         if like.interlaced_frame:
             context.flags |= Flags.interlaced_dct | Flags.interlaced_me
-            if _is_bottom_field_first(like):  # x264 follows the frames' flags, but too late for the first ones
+            if _is_bottom_field_first(like):  # x264 follows the frames' flags, but too late for the first frames
                 context.options["x264-params"] = "bff=1"
         for tag in COLOR_TAGS:
             setattr(context, tag, getattr(like, tag))
@@ -109,7 +109,7 @@ class VideoEncoder:
 
 
 class FrameFormatter:
-    """Converts frames to the format that suits the `first` one. Frames of another shape are center-cropped to fit.
+    """Converts all frames to one format, chosen for the `first` frame. Frames of another shape are center-cropped.
 
     More than 8 bits per sample become 10 bits, so HDR stays HDR. Interlaced frames keep their fields unless their lines
     are resampled or reordered.
@@ -124,8 +124,8 @@ class FrameFormatter:
     Attributes:
         source_size: The size of the first frame after rotation.
         size: The size of the converted frames.
-        pixel_aspect: Their pixel aspect ratio.
-        keeps_fields: Whether they are interlaced.
+        pixel_aspect: The pixel aspect ratio of the converted frames.
+        keeps_fields: Whether the converted frames are interlaced.
     """
 
     def __init__(
@@ -139,25 +139,41 @@ class FrameFormatter:
     ) -> None:
         self._is_blended = is_blended
         decoded = self._get_decoded(first)
-        self.source_size = width, height = _upright_size(decoded)
+        self.source_size = _upright_size(decoded)
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
-        is_reordered = decoded.is_transposed or 0 in decoded.mirrored or has_shifted_fields
-        has_fields = bool(decoded.pixels.interlaced_frame) and not is_reordered
-        if size is None:
-            step = INTERLACED_HEIGHT_STEP if has_fields else 2
-            size = max(2, width - width % 2), max(2, height - height % step)
-        elif isinstance(size, int):
-            scale = size / min(width * self._source_aspect, Fraction(height))
-            size = _round_to_even(width * self._source_aspect * scale), _round_to_even(height * scale)
-        self.size = size
-        keeps_lines = self._keeps_size or (size[1] == height and size[0] <= _round_to_even(width * self._source_aspect))
-        self.keeps_fields = has_fields and keeps_lines and size[1] % INTERLACED_HEIGHT_STEP == 0
+        is_upside_down = 0 in decoded.mirrored
+        are_lines_reordered = decoded.is_transposed or is_upside_down or has_shifted_fields
+        has_fields = bool(decoded.pixels.interlaced_frame) and not are_lines_reordered
+        self.size = self._choose_size(size, has_fields=has_fields)
+        self.keeps_fields = has_fields and self._size_preserves_fields()
         self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
         self._colors = _choose_colors(decoded.pixels)
         self._graph: Graph | None = None
         self._input: tuple[object, ...] = ()  # what the graph was built for
+
+    def _choose_size(self, requested: int | Size | None, *, has_fields: bool) -> Size:
+        """Return the output's width and height. YUV 4:2:0 needs even sides."""
+        width, height = self.source_size
+        if requested is None:
+            step = INTERLACED_HEIGHT_STEP if has_fields else 2
+            return max(2, width - width % 2), max(2, height - height % step)
+        if isinstance(requested, int):  # the shorter side
+            displayed_width = width * self._source_aspect
+            scale = requested / min(displayed_width, Fraction(height))
+            return _round_to_even(displayed_width * scale), _round_to_even(height * scale)
+        return requested
+
+    def _size_preserves_fields(self) -> bool:
+        """Return whether the output's size suits interlacing, and needs no vertical resampling."""
+        source_width, source_height = self.source_size
+        width, height = self.size
+        if height % INTERLACED_HEIGHT_STEP != 0:
+            return False
+        if self._keeps_size:
+            return True
+        return height == source_height and width <= _round_to_even(source_width * self._source_aspect)
 
     def convert(self, frame: Frame) -> VideoFrame:
         decoded = self._get_decoded(frame)
@@ -207,7 +223,7 @@ class FrameFormatter:
 
 
 def _is_bottom_field_first(frame: VideoFrame) -> bool:
-    """PyAV does not expose this flag, but FFmpeg's `select` filter tests it."""
+    """Detect the field order with FFmpeg's `select` filter, because PyAV does not expose it."""
     graph = Graph()
     graph.threads = 1
     source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1))
@@ -227,7 +243,7 @@ def _upright_size(decoded: DecodedFrame) -> Size:
 
 
 def _choose_colors(pixels: VideoFrame) -> str:
-    """Return the options of FFmpeg's scale filter for the color matrix and range. Unknown ones pass through."""
+    """Return the options of FFmpeg's scale filter for the color matrix and range. Unknown values pass through."""
     matrix, color_range = pixels.colorspace, pixels.color_range
     if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
         matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default

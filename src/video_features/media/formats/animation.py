@@ -23,6 +23,7 @@ from ..timeline.timestamps import FrameTimes
 from .stills import Stills, read_color_tags, render_image
 
 DEFAULT_WEBP_FRAME_SECONDS = Fraction(1, 10)  # what browsers use for a duration of 0
+RIFF_HEADER_BYTES = 12  # "RIFF", the file size and "WEBP"
 
 
 def open_with_pillow(container: Container, identity: Identity, segment: Segment | None) -> Animation:
@@ -30,7 +31,7 @@ def open_with_pillow(container: Container, identity: Identity, segment: Segment 
     is_webp = container.format == "webp_pipe"
     open_image = PIL.Image.open if is_webp else _get_tiled_image_opener(container, identity)
     with close_on_error(container.detach_file()) as file:
-        # A tiled image lasts one second, like an untiled one in FFmpeg.
+        # A tiled image lasts one second, as an untiled image does in FFmpeg.
         durations = _read_webp_durations(file, identity.location) if is_webp else [Fraction(1)]
         return Animation(file, open_image, durations, identity, segment)
 
@@ -60,13 +61,13 @@ def _read_webp_durations(file: IO[bytes], location: str) -> list[Fraction]:
     (riff,) = islice(iter_elements(file, parse_riff_chunk), 1)
     durations = []
     expected = riff.end
-    for name, start, end in iter_elements(file, parse_riff_chunk, 12, riff.end):
+    for name, start, end in iter_elements(file, parse_riff_chunk, RIFF_HEADER_BYTES, riff.end):
         expected = max(expected, end)
-        if name == b"ANMF":
+        if name == b"ANMF":  # an animation frame
             file.seek(start + 12)  # skip the frame's position and size
             milliseconds = int.from_bytes(file.read(3), "little")
             durations.append(Fraction(milliseconds, 1000) or DEFAULT_WEBP_FRAME_SECONDS)
-    if expected > file_bytes + 1:
+    if expected > file_bytes + 1:  # a final padding byte may be missing
         raise MediaError(f"{location}: truncated: an animated WebP of {expected} bytes, found {file_bytes}")
     if not durations:
         raise MediaError(f"{location}: an animated WebP without frames", hints=["is the file damaged?"])
@@ -126,7 +127,7 @@ class Animation(Stills):
         """Yield every page, then a MediaError if decoding fails. 16-bit color is read from two copies of the image."""
 
         @cache
-        def open_copy(_: int) -> PIL.Image.Image:
+        def open_copy(copy: int) -> PIL.Image.Image:  # the argument serves only as the cache key
             self._file.seek(0)
             return self._open_image(self._file)
 

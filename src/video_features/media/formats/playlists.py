@@ -16,6 +16,7 @@ import re
 import tempfile
 import urllib.parse
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
@@ -81,7 +82,8 @@ class HlsPlaylist(io.BytesIO):
     """A playlist rewritten for FFmpeg, from its original `text` and its path or `url`.
 
     Of several variants, the first with the highest resolution is read, as in the ffmpeg command. A local playlist may
-    reference only local files, and a remote one only URLs. Other references, live streams and DRM raise MediaError.
+    reference only local files, and a remote playlist only URLs. Other references, live streams and DRM raise
+    MediaError.
     """
 
     def __init__(self, text: str, url: str, location: str, warnings: SourceWarnings) -> None:
@@ -129,11 +131,7 @@ class HlsPlaylist(io.BytesIO):
     def _rewrite_multivariant(self, text: str, base: str) -> bytes:
         """Reduce a multivariant playlist at the URL `base` to its best variant and that variant's audio renditions."""
         lines = _split_lines(text)
-        variants = []  # (tag, URI)
-        for index, line in enumerate(lines):
-            if line.startswith(VARIANT_TAG):
-                uris = (later for later in lines[index + 1 :] if not later.startswith("#"))
-                variants.append((line, next(uris, "")))
+        variants = _list_variants(lines)
         best, best_uri = max(variants, key=lambda variant: _rank_variant(variant[0]))
         attributes = _parse_attributes(best)
         if len(variants) > 1:
@@ -144,39 +142,27 @@ class HlsPlaylist(io.BytesIO):
             raise MediaError(
                 f"{self._location}: a playlist (HLS) with {len(audio)} audio tracks", hints=[SAVE_AS_FILE_HINT]
             )
+        inline = partial(self._inline_media_playlist, base=base)
+        audio = [_replace_uris(line, inline) for line in audio]
+        return "\n".join(["#EXTM3U", *audio, best, inline(best_uri)]).encode()
 
-        def inline(uri: str) -> str:
-            url = self._resolve(uri, base)
-            content = read_remote(url, 0, MAX_PLAYLIST_BYTES + 1) if is_remote(url) else Path(url).read_bytes()
-            text = _decode_playlist(content, self._location)
-            if VARIANT_TAG in text:
-                raise MediaError(
-                    f"{self._location}: a playlist (HLS) that is nested too deeply", hints=[SAVE_AS_FILE_HINT]
-                )
-            return self._add_placeholder(self._rewrite_media_playlist(text, _follow_redirects(url)), ".m3u8")
-
-        return "\n".join(["#EXTM3U", *(_replace_uris(line, inline) for line in audio), best, inline(best_uri)]).encode()
+    def _inline_media_playlist(self, uri: str, base: str) -> str:
+        """Read and rewrite the playlist of a variant or an audio rendition, and return its placeholder."""
+        url = self._resolve(uri, base)
+        content = read_remote(url, 0, MAX_PLAYLIST_BYTES + 1) if is_remote(url) else Path(url).read_bytes()
+        text = _decode_playlist(content, self._location)
+        if VARIANT_TAG in text:
+            raise MediaError(f"{self._location}: a playlist (HLS) that is nested too deeply", hints=[SAVE_AS_FILE_HINT])
+        return self._add_placeholder(self._rewrite_media_playlist(text, _follow_redirects(url)), ".m3u8")
 
     def _rewrite_media_playlist(self, text: str, base: str) -> bytes:
         """Replace the URIs of a media playlist at the URL `base` with placeholders, and make sure that it ends."""
         output: list[str] = []
-
-        def to_placeholder(uri: str) -> str:
-            if uri.startswith("data:"):
-                return self._add_placeholder(_decode_data_url(uri), "")
-            url = self._resolve(uri, base)
-            if url not in self._placeholders:
-                suffix = re.search(r"\.\w+$", urllib.parse.urlsplit(url).path, re.ASCII)
-                self._placeholders[url] = self._add_placeholder(url, suffix[0] if suffix else "")
-            return self._placeholders[url]
-
+        to_placeholder = partial(self._to_placeholder, base=base)
         lines = _split_lines(text)
         for line in lines:
-            drm = _parse_attributes(line).get("KEYFORMAT", "identity") if line.startswith(KEY_TAG) else "identity"
-            if drm != "identity":
-                raise MediaError(
-                    f"{self._location}: encrypted", hints=[f"only licensed players can get its key ({drm})"]
-                )
+            if line.startswith(KEY_TAG):
+                self._check_no_drm(line)
             if not line.startswith("#"):
                 output.append(to_placeholder(line))
             elif line.startswith((KEY_TAG, MAP_TAG)):
@@ -191,6 +177,22 @@ class HlsPlaylist(io.BytesIO):
                 segments = pluralize(sum(line.startswith("#EXTINF") for line in lines), "segment")
                 self._warnings.add(f"the playlist has no end tag and may still be growing; reading its {segments}")
         return "\n".join(output).encode(errors="surrogateescape")
+
+    def _check_no_drm(self, key_line: str) -> None:
+        key_format = _parse_attributes(key_line).get("KEYFORMAT", "identity")  # "identity" is a plain AES key
+        if key_format != "identity":
+            hint = f"only licensed players can get its key ({key_format})"
+            raise MediaError(f"{self._location}: encrypted", hints=[hint])
+
+    def _to_placeholder(self, uri: str, base: str) -> str:
+        """Return the placeholder for the URI of a segment or a key. The placeholder keeps the URI's suffix."""
+        if uri.startswith("data:"):
+            return self._add_placeholder(_decode_data_url(uri), "")
+        url = self._resolve(uri, base)
+        if url not in self._placeholders:
+            suffix = re.search(r"\.\w+$", urllib.parse.urlsplit(url).path, re.ASCII)
+            self._placeholders[url] = self._add_placeholder(url, suffix[0] if suffix else "")
+        return self._placeholders[url]
 
     def _add_placeholder(self, target: str | bytes, suffix: str) -> str:
         placeholder = f"http://part/{len(self._targets)}{suffix}"
@@ -254,6 +256,16 @@ def _decode_playlist(content: bytes, location: str) -> str:
 
 def _split_lines(text: str) -> list[str]:
     return [line.strip() for line in re.split(r"[\r\n]", text) if line.strip()]
+
+
+def _list_variants(lines: list[str]) -> list[tuple[str, str]]:
+    """Return each variant's tag line and URI. The URI is the next line that is not a tag."""
+    variants = []
+    for index, line in enumerate(lines):
+        if line.startswith(VARIANT_TAG):
+            uris = (later for later in lines[index + 1 :] if not later.startswith("#"))
+            variants.append((line, next(uris, "")))
+    return variants
 
 
 def _parse_attributes(line: str) -> dict[str, str]:

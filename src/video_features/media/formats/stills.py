@@ -98,6 +98,7 @@ class Stills:
         return self.sound_track(DEFAULT_READ_OPTIONS)
 
     def frame_track(self, options: ReadOptions) -> Stills:
+        """Return this source, or a cached shallow copy of it that renders with other options."""
         if options.video_stream is not None:
             raise MediaError(
                 f"{self.location}: {self.kind} has no streams to choose from", hints=[Hint("remove {video_stream}")]
@@ -278,7 +279,8 @@ def render_image(
     `reopen` returns a second unloaded copy, and is called only for 16-bit color. Raises MediaError if a channel has
     32 bits, or if `bit_depth` needs bits that Pillow does not decode.
     """
-    if image.mode.startswith("I;16") or (image.mode == "I" and image.format == "PPM"):  # Pillow widens 16-bit PGM
+    is_16_bit_pgm = image.mode == "I" and image.format == "PPM"  # Pillow widens it to 32 bits
+    if image.mode.startswith("I;16") or is_16_bit_pgm:
         gray = np.asarray(ImageOps.exif_transpose(image)).astype(np.uint16)
         renderer.apply_bit_depth([gray])
         return renderer.render(np.dstack([gray] * 3), tags)
@@ -288,26 +290,29 @@ def render_image(
         )
     raw_mode = _raw_mode(image)
     match = RAW_16_BIT.fullmatch(raw_mode)
-    if match is None:
+    if match is None:  # at most 8 bits per channel
         return renderer.render(_pixels(image), tags)
     if renderer.options.bit_depth is None:
         pixels = _pixels(image)
-        renderer.apply_bit_depth([pixels[..., :3].astype(np.uint16) * 255])  # only to check; PPM rounds its values up
+        # This only checks for unused upper bits. The factor is not 256, because Pillow rounds a PPM's values up.
+        renderer.apply_bit_depth([pixels[..., :3].astype(np.uint16) * 255])
         return renderer.render(pixels, tags)
-    if match[1] in ("LA", "RGBa"):
+    channels, byte_order = match.groups()
+    if channels in ("LA", "RGBa"):
         raise MediaError(
             Message("{}: {bit_depth} does not support this 16-bit alpha format", location),
             hints=["save it without alpha"],
         )
-    # Pillow keeps only the upper byte of 16-bit color. With the opposite byte order, that is the lower one.
-    lower = _pixels(_with_raw_mode(reopen(), raw_mode[:-1] + OPPOSITE_BYTE_ORDER[match[2]]))
-    pixels = _pixels(_with_raw_mode(image, raw_mode)).astype(np.uint16) << 8 | lower
+    # Pillow keeps only the upper byte of 16-bit color. Decoding with the opposite byte order gives the lower byte.
+    lower = _pixels(_with_raw_mode(reopen(), f"{channels};16{OPPOSITE_BYTE_ORDER[byte_order]}"))
+    upper = _pixels(_with_raw_mode(image, raw_mode))
+    pixels = (upper.astype(np.uint16) << 8) | lower
     renderer.apply_bit_depth([pixels[..., :3]])
     return renderer.render(pixels, tags)
 
 
 def _open_image(path: Path | MemberFile) -> Image.Image:
-    file = path if isinstance(path, Path) else path.open()  # which is closed when the image drops it
+    file = path if isinstance(path, Path) else path.open()  # the file is closed when the image releases it
     if path.suffix.lower() not in (".heic", ".heif"):
         return Image.open(file)
     try:

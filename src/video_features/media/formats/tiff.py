@@ -33,19 +33,8 @@ class TiffStack(Animation):
     def __init__(self, file: IO[bytes], identity: Identity, fps: float | None, segment: Segment | None) -> None:
         pages = list(iter_tiff_pages(file))
         seconds = SINGLE_IMAGE_SECONDS if len(pages) < 2 else 1 / require_fps(fps, identity.location, self.kind)
-        file.seek(0)
-        try:
-            with PIL.Image.open(file) as image:
-                description = str(image.getexif().get(IMAGE_DESCRIPTION_TAG, ""))
-        except Exception as error:  # for damaged files, Pillow raises errors of any type
-            reason = one_line_message(error)
-            raise MediaError(f"{identity.location}: not a TIFF that Pillow can read ({reason})") from error
-        declared = re.search(r"^images=(\d+)", description, re.MULTILINE) if description.startswith("ImageJ=") else None
-        if declared and int(declared[1]) > len(pages):
-            raise MediaError(
-                f"{identity.location}: an ImageJ stack of {declared[1]} images, of which the file lists {len(pages)}",
-                hints=["save it as an image sequence, and pass that folder"],
-            )
+        description = _read_description(file, identity.location)
+        _check_imagej_stack(description, len(pages), identity.location)
         super().__init__(file, PIL.Image.open, [seconds] * max(1, len(pages)), identity, segment, pages)
         match = TIME_POINTS.search(description)
         time_points = int(match[1] or match[2]) if match else 0
@@ -57,3 +46,24 @@ class TiffStack(Animation):
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: no audio stream in it, only images")
+
+
+def _read_description(file: IO[bytes], location: str) -> str:
+    file.seek(0)
+    try:
+        with PIL.Image.open(file) as image:
+            return str(image.getexif().get(IMAGE_DESCRIPTION_TAG, ""))
+    except Exception as error:  # for damaged files, Pillow raises errors of any type
+        raise MediaError(f"{location}: not a TIFF that Pillow can read ({one_line_message(error)})") from error
+
+
+def _check_imagej_stack(description: str, num_pages: int, location: str) -> None:
+    """Raise MediaError if ImageJ's description declares more images than the file has pages."""
+    if not description.startswith("ImageJ="):
+        return
+    declared = re.search(r"^images=(\d+)", description, re.MULTILINE)
+    if declared and int(declared[1]) > num_pages:
+        raise MediaError(
+            f"{location}: an ImageJ stack of {declared[1]} images, of which the file lists {num_pages}",
+            hints=["save it as an image sequence, and pass that folder"],
+        )

@@ -1,4 +1,4 @@
-"""Parses WAV, RF64 and W64 headers, and replaces those that FFmpeg would misread.
+"""Parses WAV, RF64 and W64 headers, and replaces a header that FFmpeg would misread.
 
 FFmpeg trusts the header. So it misses audio that a recorder wrote after its last header update, or beyond 4 GB, where
 32-bit sizes wrap around. It also decodes noise from samples that have fewer valid bits than they occupy.
@@ -10,6 +10,7 @@ import io
 import math
 import re
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import IO, Any, NamedTuple, cast
@@ -20,7 +21,7 @@ import numpy.typing as npt
 from ..containers.container import AvInput, to_binary_file
 from ..identification.identity import Identity
 from ..parsers.container_elements import (
-    ElementParser,
+    Element,
     iter_elements,
     parse_aiff_chunk,
     parse_riff_chunk,
@@ -37,6 +38,9 @@ NEGLIGIBLE_SECONDS = 0.01  # this much trailing data is a tag without a chunk he
 SIZE_MODULUS = 1 << 32
 UNKNOWN_SIZE = 0xFFFFFFFF
 MAX_BLOCK_ALIGN = 0xFFFF
+MAX_SAMPLE_BYTES = 8
+MAX_PADDED_SAMPLE_BYTES = 4  # as for 24 valid bits in 32
+RIFF_HEADER_BYTES, W64_HEADER_BYTES = 12, 40  # before the first chunk
 MAX_FMT_BYTES = 1 << 16
 W64_GUID = b"riff\x2e\x91\xcf\x11\xa5\xd6\x28\xdb\x04\xc1\x00\x00"
 # Chunks that can follow the audio. If the data size is unknown, the last SEARCHED_BYTES are searched for them.
@@ -121,24 +125,15 @@ class WavHeader:
         file.seek(0)
         head = file.read(len(W64_GUID))
         magic = head[:4]
-        is_w64 = head == W64_GUID
-        if not is_w64 and (magic not in (b"RIFF", b"RIFX", b"RF64", b"BW64") or head[8:12] != b"WAVE"):
-            return None
-        is_big_endian = magic == b"RIFX"
-        parser: ElementParser = parse_aiff_chunk if is_big_endian else parse_riff_chunk
-        first_chunk = 12
-        if is_w64:
-            parser = parse_w64_chunk
-            first_chunk = 40
+        byte_order = ">" if magic == b"RIFX" else "<"
         fmt = None
         ds64_size = 0
-        for name, start, end in iter_elements(file, parser, first_chunk):
+        for name, start, end in _iter_chunks(file, head):
             file.seek(start)
-            if name == b"ds64":
+            if name == b"ds64":  # the 64-bit sizes of the file and of the audio data
                 ds64_size = int.from_bytes(file.read(16)[8:], "little")
             elif name == b"fmt ":
-                order = ">" if is_big_endian else "<"
-                fmt = WavFormat.parse(file.read(min(end - start, MAX_FMT_BYTES)), order)
+                fmt = WavFormat.parse(file.read(min(end - start, MAX_FMT_BYTES)), byte_order)
             elif name == b"data" and fmt is not None:
                 is_large = end - start == UNKNOWN_SIZE and magic in (b"RF64", b"BW64")
                 return cls(magic, fmt, start, ds64_size if is_large else end - start)
@@ -153,6 +148,17 @@ class WavHeader:
         return Fraction(self.size, self.format.actual_bytes_per_second) if is_known else None
 
 
+def _iter_chunks(file: IO[bytes], head: bytes) -> Iterator[Element]:
+    """Yield the chunks of a file that starts with `head`. Yields nothing unless the file is a variant of WAV."""
+    magic, form_type = head[:4], head[8:12]
+    if head == W64_GUID:
+        yield from iter_elements(file, parse_w64_chunk, W64_HEADER_BYTES)
+    elif form_type == b"WAVE" and magic == b"RIFX":  # big-endian, like AIFF
+        yield from iter_elements(file, parse_aiff_chunk, RIFF_HEADER_BYTES)
+    elif form_type == b"WAVE" and magic in (b"RIFF", b"RF64", b"BW64"):
+        yield from iter_elements(file, parse_riff_chunk, RIFF_HEADER_BYTES)
+
+
 def repair_wav(file: AvInput, identity: Identity, warnings: SourceWarnings) -> AvInput:
     """Return the file with a corrected header if it is a WAV file that FFmpeg would misread, else unchanged."""
     try:
@@ -162,22 +168,33 @@ def repair_wav(file: AvInput, identity: Identity, warnings: SourceWarnings) -> A
     header = WavHeader.read(binary)
     if header is not None:
         file_bytes = identity.size_bytes or binary.seek(0, io.SEEK_END)
-        if header.magic == b"RIFX":
-            available = file_bytes - header.start
-            size = header.size if 0 < header.size < MIN_UNKNOWN_SIZE else min(available, MIN_UNKNOWN_SIZE)
-            end = header.start + min(size, available)
-            return cast(IO[bytes], _HeaderOverlay(binary, _build_aifc_header(header.format, size), header.start, end))
-        fmt = _detect_format(binary, header, file_bytes, warnings)
-        size = _detect_data_size(binary, replace(header, format=fmt), file_bytes, warnings)
-        is_followed = _is_data_end(binary, header.start + size, file_bytes)  # else FFmpeg searches the rest for chunks
-        if (fmt, size) != (header.format, header.size) or not is_followed:
-            end = min(header.start + size, file_bytes)
-            return cast(IO[bytes], _HeaderOverlay(binary, _build_rf64_header(fmt, size), header.start, end))
+        overlay = _correct_header(binary, header, file_bytes, warnings)
+        if overlay is not None:
+            return cast(IO[bytes], overlay)
     if isinstance(file, str):
         binary.close()
     else:
         binary.seek(0)
     return file
+
+
+def _correct_header(
+    file: IO[bytes], header: WavHeader, file_bytes: int, warnings: SourceWarnings
+) -> _HeaderOverlay | None:
+    """Return a view of the file with a new header, or None if FFmpeg reads the original correctly."""
+    if header.magic == b"RIFX":
+        is_size_known = 0 < header.size < MIN_UNKNOWN_SIZE
+        size = header.size if is_size_known else min(file_bytes - header.start, MIN_UNKNOWN_SIZE)
+        new_header = _build_aifc_header(header.format, size)
+    else:
+        fmt = _detect_format(file, header, file_bytes, warnings)
+        size = _detect_data_size(file, replace(header, format=fmt), file_bytes, warnings)
+        # Any garbage after the audio must be hidden, or FFmpeg would search it for chunks.
+        ends_cleanly = _is_data_end(file, header.start + size, file_bytes)
+        if fmt == header.format and size == header.size and ends_cleanly:
+            return None
+        new_header = _build_rf64_header(fmt, size)
+    return _HeaderOverlay(file, new_header, header.start, min(header.start + size, file_bytes))
 
 
 def _build_rf64_header(fmt: WavFormat, size: int) -> bytes:
@@ -202,28 +219,42 @@ def _build_aifc_header(fmt: WavFormat, size: int) -> bytes:
 
 
 def _detect_format(file: IO[bytes], header: WavHeader, file_bytes: int, warnings: SourceWarnings) -> WavFormat:
-    """Return the format with the real sample size and block size.
-
-    FFmpeg mistakes the valid bits for the sample size. The valid bits are the upper ones, so the rest are zero.
-    """
+    """Return the format with the real sample and block sizes. FFmpeg mistakes the valid bits for the sample size."""
     fmt = header.format
     if fmt.encoding not in (PCM, IEEE_FLOAT) or not fmt.channels or not fmt.rate:
         return fmt
-    declared, uneven = divmod(fmt.block_align, fmt.channels)  # bytes per sample
-    size = math.ceil(fmt.bits / 8) or declared
-    if fmt.bits and not uneven and size < declared <= 4:  # either the block size or the bits are wrong
-        blocks = _sample_blocks(file, header.start, file_bytes, fmt.block_align)
-        if _are_cool_edit_floats(fmt, declared, blocks):
-            return fmt
-        if not blocks.reshape(-1, declared)[:, : declared - size].any():
-            size = declared
-    if not 0 < size <= 8 or fmt.channels * size > MAX_BLOCK_ALIGN:
+    sample_bytes = _detect_sample_bytes(file, header, file_bytes)
+    if sample_bytes is None:
         return fmt
-    if fmt.block_align == fmt.channels * size and math.ceil(fmt.valid_bits / 8) == size:
+    block_bytes = fmt.channels * sample_bytes
+    is_plausible = 0 < sample_bytes <= MAX_SAMPLE_BYTES and block_bytes <= MAX_BLOCK_ALIGN
+    is_header_right = fmt.block_align == block_bytes and math.ceil(fmt.valid_bits / 8) == sample_bytes
+    if is_header_right or not is_plausible:
         return fmt
-    if fmt.block_align != fmt.channels * size:
-        warnings.add(f"the header declares {fmt.block_align} bytes per sample, but there are {fmt.channels * size}")
-    return fmt.with_sample_size(size)
+    if fmt.block_align != block_bytes:
+        warnings.add(f"the header declares {fmt.block_align} bytes per sample, but there are {block_bytes}")
+    return fmt.with_sample_size(sample_bytes)
+
+
+def _detect_sample_bytes(file: IO[bytes], header: WavHeader, file_bytes: int) -> int | None:
+    """Return the bytes that one sample occupies, or None if the format is best left to FFmpeg.
+
+    The header implies this size twice, by its block size and by its bits. If the two disagree, the audio decides.
+    """
+    fmt = header.format
+    size_by_block, remainder = divmod(fmt.block_align, fmt.channels)
+    if not fmt.bits:
+        return size_by_block
+    size_by_bits = math.ceil(fmt.bits / 8)
+    may_be_padded = remainder == 0 and size_by_bits < size_by_block <= MAX_PADDED_SAMPLE_BYTES
+    if not may_be_padded:
+        return size_by_bits
+    blocks = _sample_blocks(file, header.start, file_bytes, fmt.block_align)
+    if _are_cool_edit_floats(fmt, size_by_block, blocks):
+        return None
+    # In a padded sample, the valid bits are the upper bits, and the lower bytes are zero.
+    lower_bytes = blocks.reshape(-1, size_by_block)[:, : size_by_block - size_by_bits]
+    return size_by_bits if lower_bytes.any() else size_by_block
 
 
 def _are_cool_edit_floats(fmt: WavFormat, declared: int, blocks: npt.NDArray[np.uint8]) -> bool:
@@ -249,7 +280,7 @@ def _sample_blocks(file: IO[bytes], start: int, end: int, block: int) -> npt.NDA
 
 
 def _detect_data_size(file: IO[bytes], header: WavHeader, file_bytes: int, warnings: SourceWarnings) -> int:
-    """Return the real data size, which exceeds the declared one if audio follows where a chunk should.
+    """Return the real size of the audio data. It exceeds the declared size if more audio follows the declared end.
 
     A truncated file keeps its declared size, so that the truncation is reported.
     """

@@ -18,7 +18,7 @@ MATROSKA_TRACKS = tuple(map(bytes.fromhex, ("18538067", "1654AE6B", "AE")))  # S
 class Element(NamedTuple):
     name: bytes
     start: int  # offset of the payload
-    end: int  # beyond the end of the file if that is truncated
+    end: int  # in a truncated file, this may lie beyond the file's end
 
 
 # Returns the element at an offset, and the offset of the next one. Raises struct.error if there is no valid element.
@@ -80,7 +80,7 @@ def iter_sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element
 
 
 def find_matroska_track(file: IO[bytes], index: int, *path: bytes) -> Element | None:
-    """Return the first element at a path of IDs in the `TrackEntry` of the stream with this index, or that entry."""
+    """Return the first element at a path of IDs in a stream's `TrackEntry`. Without a path, return the entry."""
     tracks = _find(file, parse_ebml_element, MATROSKA_TRACKS, None)
     track = next(islice(tracks, index, None), None)
     if track is None or not path:
@@ -105,7 +105,10 @@ def parse_mp4_box(file: IO[bytes], at: int) -> tuple[Element, int]:
 
 
 def parse_ebml_element(file: IO[bytes], at: int) -> tuple[Element, int]:
-    """An element of unknown size, as in live streams, extends to the end of the file, and its children come next."""
+    """Parse a Matroska element.
+
+    An element of unknown size, as in live streams, extends to the end of the file, and its children are parsed next.
+    """
     name = _read_vint(file, at)
     digits = _read_vint(file, at + len(name))
     unknown = (1 << 7 * len(digits)) - 1  # all value bits; the highest set bit is the length marker

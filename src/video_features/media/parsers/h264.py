@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
 SPS_NAL_TYPE = 7
-SLICE_NAL_TYPES = (1, 2, 5)  # in H.264, those with a slice header
+SLICE_NAL_TYPES = (1, 2, 5)  # the H.264 units that have a slice header
 # All types of slices, and the types of parameter sets.
 H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
 HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
@@ -102,7 +102,7 @@ class FieldCoding:
 
     @classmethod
     def detect(cls, container: Container, stream: Any) -> FieldCoding | None:
-        """Read the first packets in a separate pass. Returns None if each is a full frame."""
+        """Read the first packets in a separate pass. Returns None if each packet is a full frame."""
         slices = _SliceHeaderParser.from_stream(stream)
         if slices is None:
             return None
@@ -113,20 +113,28 @@ class FieldCoding:
         frames = slices.drop_second_fields(packets)
         if len(frames) == len(packets):
             return None
-        times = sorted(packet.pts for packet in frames if packet.pts is not None)
-        steps = sorted(after - before for before, after in pairwise(times))
-        step = steps[len(steps) // 2] * Fraction(stream.time_base) if steps else Fraction(0)
-        rate = stream.codec_context.framerate  # if the bitstream declares one
-        # Muxing a raw stream at its frame rate causes this. If there is audio, it matches the timestamps: keep them.
-        is_slowed = bool(rate) and abs(step * rate - 2) < TIME_SCALE_TOLERANCE and len(container.handle.streams) == 1
+        step = _median_frame_seconds(frames, stream.time_base)
+        rate = stream.codec_context.framerate  # if the bitstream declares a rate
+        # Muxing a raw stream at its frame rate gives each field the duration of a frame, which halves the speed.
+        has_half_speed = bool(rate) and abs(step * rate - 2) < TIME_SCALE_TOLERANCE
+        # If there is audio, it matches the timestamps, so they are kept.
+        is_slowed = has_half_speed and len(container.handle.streams) == 1
         if is_slowed:
             container.warnings.add(
                 "the timestamps give each field of the video the duration of a frame; reading it at the codec's "
                 f"{float(rate):.6g} frames per second"
             )
-        fps = Fraction(rate or (1 / step if step else DEFAULT_FPS))
+        if not rate:
+            rate = 1 / step if step else DEFAULT_FPS
         time_scale = Fraction(1, 2) if is_slowed else Fraction(1)
-        return cls(Fraction(len(packets), len(frames)), fps, time_scale)
+        return cls(Fraction(len(packets), len(frames)), Fraction(rate), time_scale)
+
+
+def _median_frame_seconds(frames: list[Packet[Any]], time_base: Fraction) -> Fraction:
+    """Return the median time between consecutive frames, or 0 if fewer than two frames have a PTS."""
+    times = sorted(packet.pts for packet in frames if packet.pts is not None)
+    steps = sorted(after - before for before, after in pairwise(times))
+    return steps[len(steps) // 2] * Fraction(time_base) if steps else Fraction(0)
 
 
 class _BitReader:
@@ -178,7 +186,7 @@ class _SliceHeaderParser:
 
     @classmethod
     def _from_sps(cls, nal_units: NalParser, bits: _BitReader) -> _SliceHeaderParser | None:
-        """Read a sequence parameter set up to frame_mbs_only_flag (ITU-T H.264, 7.3.2.1.1). None if that is set."""
+        """Parse a sequence parameter set (ITU-T H.264, 7.3.2.1.1). Returns None if it allows only full frames."""
         profile = bits.read_bits(8)
         bits.read_bits(16)  # constraint flags, level
         bits.read_golomb()  # SPS ID
@@ -208,7 +216,7 @@ class _SliceHeaderParser:
         return None if has_frames_only else cls(nal_units, plane_bits, frame_num_bits)
 
     def drop_second_fields(self, packets: list[Packet[Any]]) -> list[Packet[Any]]:
-        """Return one packet per frame: of two fields with the same frame_num and opposite parity, the first."""
+        """Return one packet per frame. A second field has the same frame_num as the first, and the opposite parity."""
         kept = []
         first: tuple[int, int] | None = None  # a field whose partner has not arrived yet
         for packet in packets:

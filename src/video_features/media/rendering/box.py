@@ -19,7 +19,7 @@ class Box(NamedTuple):
 
 
 def crop_to_box(frame: Frame, box: Box) -> Frame:
-    """Return a region of a frame. Its `size` stays, as the whole frame is held in memory.
+    """Return a region of a frame. The result keeps the frame's `size`, because the whole frame stays in memory.
 
     Reading its pixels raises MediaError if the box extends beyond the frame.
     """
@@ -41,12 +41,12 @@ def crop_rgb(rgb: RGB, box: Box) -> RGB:
 
 
 def _crop_planes(planes: YuvPlanes | None, box: Box) -> YuvPlanes | None:
-    """Return the region's planes, so that a GPU converts only these. None if the RGB frame has to be cropped."""
+    """Crop the YUV planes, so that a GPU converts only the region. Returns None if only RGB can be cropped."""
     if planes is None or planes.layout.is_transposed or planes.layout.mirrored:
         return None
     height, width = planes.y.shape
     bottom, right = box.y + box.height, box.x + box.width
-    splits_chroma = any(number % 2 for number in box)  # blocks of 2 × 2 pixels share it
+    splits_chroma = any(number % 2 for number in box)  # each block of 2 × 2 pixels shares one chroma sample
     if splits_chroma or bottom > height or right > width:
         return None
     blocks = slice(box.y // 2, bottom // 2), slice(box.x // 2, right // 2)

@@ -70,7 +70,8 @@ def choose_crop(container: Container, stream: Any, *, apply: bool) -> Margins | 
         container.warnings.add(
             f"{declared}, but full frames are read", hints=[Hint("{container_crop} applies it", container_crop=True)]
         )
-    return margins if apply else None
+        return None
+    return margins
 
 
 def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
@@ -111,12 +112,21 @@ def _item_properties(file: IO[bytes], item_id: int) -> Iterator[Element]:
         containers = find_boxes(file, b"iprp", b"ipco", within=meta)
         properties = [box for ipco in containers for box in iter_boxes(file, ipco.start, ipco.end)]
         for ipma in find_boxes(file, b"iprp", b"ipma", within=meta):
-            version, flags = unpack_at(file, ipma.start, ">B2xB")
-            index_format, mask = ("H", 0x7FFF) if flags & 1 else ("B", 0x7F)  # the top bit means "essential"
-            position = ipma.start + 8
-            while position < ipma.end:
-                item, count = unpack_at(file, position, ">IB" if version else ">HB")
-                indices = [index & mask for index in unpack_at(file, file.tell(), f">{count}{index_format}")]
-                position = file.tell()
-                if item == item_id:
-                    yield from (properties[index - 1] for index in indices if 0 < index <= len(properties))
+            for index in _iter_property_indices(file, ipma, item_id):
+                if 1 <= index <= len(properties):
+                    yield properties[index - 1]
+
+
+def _iter_property_indices(file: IO[bytes], ipma: Element, item_id: int) -> Iterator[int]:
+    """Yield an item's property indices from an `ipma` box, whose entries are (item ID, count, indices)."""
+    version, flags = unpack_at(file, ipma.start, ">B2xB")
+    entry_format = ">HB" if version == 0 else ">IB"
+    has_16_bit_indices = flags & 1
+    index_format, mask = ("H", 0x7FFF) if has_16_bit_indices else ("B", 0x7F)  # the top bit means "essential"
+    position = ipma.start + 8  # skip the version, the flags and the entry count
+    while position < ipma.end:
+        item, count = unpack_at(file, position, entry_format)
+        indices = unpack_at(file, file.tell(), f">{count}{index_format}")
+        position = file.tell()
+        if item == item_id:
+            yield from (index & mask for index in indices)

@@ -47,8 +47,9 @@ class FrameConverter:
         self._stream_tags = ColorTags(stream.codec_context.color_primaries, stream.codec_context.color_trc)
         self._renderer.needs_tone_mapping(self._stream_tags)  # warns in a dry run, too
         warn_about_dolby_vision(container, stream)
-        # A pool of idle reformatters. A shared one would serialize the threads. Thread-local ones would hang a forked
-        # process, which frees the other threads' objects and then waits for FFmpeg workers that it does not have.
+        # A pool of idle reformatters. Sharing a single reformatter would serialize the threads. Thread-local
+        # reformatters would hang a forked process, which frees the other threads' objects and then waits for FFmpeg
+        # workers that it does not have.
         self._reformatters: deque[VideoReformatter] = deque()
         self._display: tuple[int, Orientation] | None = None  # (rotation, orientation) of the latest frame
         self._alpha_frame: VideoFrame | None = None  # of an AVIF or HEIC image
@@ -64,7 +65,7 @@ class FrameConverter:
             self._renderer.warn_about_transparency()
         elif alpha_stream is None:
             self.needs_alpha_decoder = True
-            # That decoder has no access to the container's rotation: its frames report 0.
+            # The alpha decoder has no access to the container's rotation: its frames report 0.
             self._display = (0, _read_orientation(decode_first_frame(container, stream)))
         elif alpha_stream.frames > 1:
             raise MediaError(
@@ -84,7 +85,7 @@ class FrameConverter:
         return COLOR_MATRICES.get(int(stream.codec_context.colorspace), "")
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
-        """Return deferred conversions, which any thread may run: to RGB, to YUV planes for a GPU, or none at all."""
+        """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
         # Read the orientation again only if the rotation changes. Reading it keeps the frame in memory until the next
         # garbage collection, because PyAV's side data and frame refer to each other.
         if self._display is None or self._display[0] != decoded.rotation:
@@ -105,7 +106,7 @@ class FrameConverter:
         return decoded if self._cropper is None else self._cropper.crop(frame_to_cpu(decoded))
 
     def _tags(self, decoded: VideoFrame) -> ColorTags:
-        """Return the color tags of the bitstream, or those of the container if it has none."""
+        """Return the color tags of the bitstream or, if the bitstream has none, the container's tags."""
         tags = ColorTags(decoded.color_primaries, decoded.color_trc)
         return self._stream_tags if tags.transfer == ColorTags().transfer else tags
 
@@ -193,9 +194,9 @@ def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
 
 
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
-    """Repeat the neighbor of a last column that FFmpeg left uninitialized.
+    """If FFmpeg has left the last column of an odd-width frame uninitialized, copy the neighboring column into it.
 
-    Except on x86, its fast conversion writes only pairs of pixels. It takes that path for an even height.
+    Except on x86, FFmpeg's fast conversion writes only pairs of pixels. FFmpeg uses it for frames of even height.
     """
     is_odd_width = converted.width % 2 == 1 and converted.width > 1
     if not is_odd_width or decoded.format.name not in PAIRWISE_FORMATS or get_architecture() == "x86_64":
@@ -217,13 +218,18 @@ def get_yuv_planes(
         return None
     if scaler is not None and scaler.resizes:
         return None
-    planes: Any = decoded.planes
-    y, u, v = get_gpu_planes(decoded) or (
-        np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)[:, : plane.width] for plane in planes
-    )
+    planes: Any = get_gpu_planes(decoded)
+    if planes is None:
+        planes = map(_view_plane, decoded.planes)
+    y, u, v = planes
     is_full_range = decoded.format.name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     matrix = BT601 if scaler is None else scaler.get_color_matrix(decoded)
     return YuvPlanes(y, u, v, YuvLayout(matrix, is_full_range, *orientation))
+
+
+def _view_plane(plane: Any) -> npt.NDArray[np.uint8]:
+    """Return a view (H, W) of an 8-bit plane in CPU memory, without the padding at the end of each line."""
+    return np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)[:, : plane.width]
 
 
 def get_gpu_planes(frame: VideoFrame) -> tuple[Tensor, Tensor, Tensor] | None:
@@ -251,7 +257,10 @@ def frame_to_cpu(frame: VideoFrame) -> VideoFrame:
 
 
 def frame_signature(decoded: VideoFrame) -> object:
-    """Return a value that is equal for frames that display identically. Pixels alone would not do for a black frame."""
+    """Return a value that is equal for frames that display identically.
+
+    It includes the color tags and the orientation, which the pixels of a black frame would not reveal.
+    """
     rgb = to_rgb_bt601(frame_to_cpu(decoded), VideoReformatter()).to_ndarray()
     return rgb.shape, rgb.tobytes(), decoded.colorspace, decoded.color_range, _read_orientation(decoded)
 

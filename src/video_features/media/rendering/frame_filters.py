@@ -34,7 +34,7 @@ class Deinterlacer:
         self._count = 0
 
     def push(self, decoded: VideoFrame) -> Iterator[VideoFrame]:
-        """Add a frame and yield the finished ones, which lag behind because each depends on its neighbors."""
+        """Add a frame, and yield the finished frames. They lag behind, because each frame depends on its neighbors."""
         input_format = decoded.format.name, decoded.width, decoded.height
         if input_format != self._input:
             yield from self.flush()
@@ -87,7 +87,7 @@ class Cropper:
 class Scaler:
     """Resizes frames and converts them to RGB with FFmpeg's `scale` filter. Thread-safe.
 
-    `aspect` is the pixel aspect ratio to correct. The other options are those of `ReadOptions`; `shorter_side` without
+    `aspect` is the pixel aspect ratio to correct. See `ReadOptions` for the other options; `shorter_side` without
     `through_jpeg` implies the tagged color matrix.
     """
 
@@ -119,26 +119,30 @@ class Scaler:
     ) -> VideoFrame:
         """Return a resized RGB frame. With `is_hdr`, convert accurately, using the tagged matrix or else BT.2020."""
         width, height = _square_pixel_size(decoded.width, decoded.height, self._aspect, is_transposed=is_transposed)
-        setting = Setting("colours", "tagged") if self._aspect == 1 else Setting("square_pixels")
         if self._shorter_side is not None:
             width, height = _size_with_shorter_side(
                 width, height, self._shorter_side, round_to_nearest=self._through_jpeg
             )
-            setting = Setting("preprocessing")
         matrix = COLOR_MATRICES.get(int(decoded.colorspace), "bt2020") if is_hdr else self.get_color_matrix(decoded)
         key = decoded.format.name, decoded.width, decoded.height, width, height, matrix, format
         try:
             graph_key, graph = self._graphs.pop()
-        except IndexError:  # all are in use
+        except IndexError:  # all graphs are in use
             graph_key, graph = (), None
         if graph is None or graph_key != key:
             flags = f":flags={ACCURATE_SCALE_FLAGS}" if self._through_jpeg or is_hdr else ""
             scale = "scale", f"{width}:{height}:in_color_matrix={matrix}{flags}"
-            graph = _build_graph(self._location, setting, decoded, scale, ("format", format))
+            graph = _build_graph(self._location, self._get_responsible_setting(), decoded, scale, ("format", format))
         graph.push(decoded)
         converted = cast(VideoFrame, graph.pull())
         self._graphs.append((key, graph))
         return converted
+
+    def _get_responsible_setting(self) -> Setting:
+        """Return the setting that made this scaler necessary, for error messages."""
+        if self._shorter_side is not None:
+            return Setting("preprocessing")
+        return Setting("colours", "tagged") if self._aspect == 1 else Setting("square_pixels")
 
 
 def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | None:
@@ -159,14 +163,14 @@ def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | 
 
 
 def _square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transposed: bool) -> tuple[int, int]:
-    """Return the size with square pixels, like `scale=iw*sar:ih`. That scales the displayed width, after rotation."""
+    """Return the size with square pixels. As with `scale=iw*sar:ih`, the width after rotation is what changes."""
     if is_transposed:
         return width, int(height * (aspect.denominator / aspect.numerator)) or height
     return int(width * (aspect.numerator / aspect.denominator)) or width, height
 
 
 def _size_with_shorter_side(width: int, height: int, side: int, *, round_to_nearest: bool) -> tuple[int, int]:
-    """Scale to a shorter side. The longer one is rounded down, or to the nearest pixel like `scale=-1:side`."""
+    """Scale to a shorter side. The longer side is rounded down, or to the nearest pixel like `scale=-1:side`."""
     shorter, longer = sorted((width, height))
     longer = (side * longer + (shorter // 2 if round_to_nearest else 0)) // shorter
     return (side, longer) if width <= height else (longer, side)

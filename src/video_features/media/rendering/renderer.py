@@ -96,7 +96,7 @@ class Renderer:
         return self.composite(rgb, _upper_byte(pixels[..., 3])) if pixels.shape[2] == 4 else rgb
 
     def composite(self, rgb: RGB, alpha: npt.NDArray[np.uint8]) -> RGB:
-        """Blend a frame over `background`. Without one, return it unchanged and warn if that hides a shape."""
+        """Blend a frame over `background`. If that is unset, return the frame as it is, and warn about transparency."""
         if self.options.background is None:
             if alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():  # screen recorders leave an unused alpha channel at 0
                 self.warn_about_transparency()

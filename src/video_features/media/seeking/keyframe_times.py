@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 def can_decode_only_keyframes(track: VideoFileTrack) -> bool:
-    """Return whether the track's location, format and codec allow it. Its packets may still prove unreliable."""
+    """Return whether the track's location, format and codec allow skipping to keyframes. No packets are checked."""
     return _find_unsupported_kind(track) is None
 
 
@@ -61,7 +61,7 @@ def _find_need_for_every_frame(track: VideoFileTrack) -> str | None:
 
 
 def get_keyframe_times(track: FrameTrack) -> FrameTimes | None:
-    """Return the exact frame times and keyframes from the packet index, or None if there is no reliable one."""
+    """Return the exact frame times and keyframes from the packet index, or None if the index is unreliable."""
     if isinstance(track, VideoFileTrack) and can_decode_only_keyframes(track):
         with suppress(MediaError):  # decoding fails too, and reports the error
             packets = get_packet_index(track)
@@ -74,10 +74,12 @@ def estimate_keyframe_times(track: FrameTrack, read_frame_times: Callable[[], Fr
     """Return frame times and keyframes for a dry run, assuming that a file's packets have a constant rate."""
     if not isinstance(track, VideoFileTrack):
         assert read_frame_times is not None
-        return read_frame_times()  # of images, which are all keyframes
+        return read_frame_times()  # the source consists of images, which all count as keyframes
     count = track.frame_count()
-    start = track.start_seconds
-    step = (track.end_seconds - start) / count if track.end_seconds and track.end_seconds > start else 1 / track.fps
+    start, end = track.start_seconds, track.end_seconds
+    step = 1 / track.fps
+    if end and end > start:
+        step = (end - start) / count
     keyframes = _scan_keyframes(track) if track.container.is_local else _read_declared_keyframes(track, step)
     return FrameTimes([start + index * step for index in range(count)], start + count * step, keyframes)
 
@@ -93,6 +95,6 @@ def _scan_keyframes(track: VideoFileTrack) -> set[int]:
 
 
 def _read_declared_keyframes(track: VideoFileTrack, step: Fraction) -> set[int]:
-    """Return the keyframes in the container's own index, which spares a download."""
+    """Return the frame indices of the keyframes in the container's index. Unlike a scan, this needs no download."""
     ticks = [entry.timestamp for entry in track.stream.index_entries if entry.is_keyframe]
     return {round((tick - ticks[0]) * track.stream.time_base / step) for tick in ticks}

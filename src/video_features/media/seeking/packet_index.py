@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
 from itertools import pairwise
-from typing import Any, overload
+from typing import TYPE_CHECKING, Any, overload
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -25,6 +25,9 @@ from ..parsers.h264 import NalParser
 from ..timeline.timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
+
+if TYPE_CHECKING:
+    from av.packet import Packet
 
 log = logging.getLogger(__name__)
 
@@ -69,7 +72,7 @@ class PacketIndex:
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
 
     def measure_extent(self, track: VideoFileTrack) -> VideoExtent:
-        """Like `FrameTimes.extent`, whose search for gaps takes longer than indexing, and is rarely needed."""
+        """Like `FrameTimes.extent`, but skip the slow search for gaps unless some frame lasts unusually long."""
         times = self.frame_times(track)
         longest_ticks = np.diff(np.asarray(self.pts)[self.display_order]).max(initial=0)
         if int(longest_ticks) * track.stream.time_base > LONG_HOLD_SECONDS:
@@ -133,7 +136,7 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
 
 
 def get_exact_frame_times(track: VideoFileTrack) -> FrameTimes:
-    """Like `read_frame_times`, but only once, and by decoding if the file may be cut off at either end."""
+    """Like `read_frame_times`, but cached. If the file may be cut off at either end, the times come from decoding."""
     if track not in _exact_times:
         packets = _get_index_of_frames(track)
         if packets is not None and _has_intact_ends(track, packets):
@@ -158,7 +161,11 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
 
 
 def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
-    """A codec may allow B-frames and have none. Its PTS then follow the DTS by the decoder's whole delay."""
+    """Return whether FFmpeg may have derived the PTS from the DTS, because the file stores no PTS.
+
+    PTS in decoding order can also be real, if the codec allows B-frames but the video has none. Such PTS follow the DTS
+    by exactly the decoder's delay.
+    """
     if not are_pts_in_decoding_order(track.stream, list(packets.pts)):
         return False
     delay = track.stream.codec_context.reorder_depth  # in frames
@@ -173,7 +180,10 @@ def _get_index_of_frames(track: VideoFileTrack) -> PacketIndex | None:
 
 
 def _has_intact_ends(track: VideoFileTrack, packets: PacketIndex) -> bool:
-    """Packets before the first keyframe may yield no frames, and only decoding reports that a file is truncated."""
+    """Return whether a video starts with a keyframe, and its packets reach the declared end.
+
+    Packets before the first keyframe may yield no frames, and only decoding reports that a file is truncated.
+    """
     starts_with_keyframe = packets.keyframes[:1] == [0] and packets.pts[packets.display_order[0]] >= packets.pts[0]
     return starts_with_keyframe and packets.file_end + MAX_LOST_SECONDS >= (track.end_seconds or 0)
 
@@ -215,60 +225,98 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     """
     if track.fields is not None:  # a packet is not a frame
         return None
-    handle, stream, codec = track.container.handle, track.stream, track.codec
-    packets = PacketIndex(can_skip_nonreference=codec in NONREFERENCE_CODECS)
-    guard = track.encryption_guard
-    parser = NalParser.from_stream(stream)
-    displayed = _new_integers()  # packet indices
-    durations = _new_integers()  # in ticks
-    parameter_sets = set()  # the distinct ones that precede keyframes
-    ended = False  # an empty packet has flushed the decoder
+    stream = track.stream
+    builder = _IndexBuilder(track)
     ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
-    # If the video declares no end, read the other streams too, because only they can reveal truncation.
-    streams = [] if track.declared_end() is None else [stream]
-    for packet in iter_packets(handle, *streams, ends=None if streams else ends):
-        if packet.stream is not stream:
-            continue
-        has_side_data = bool(list(packet.iter_sidedata()))  # rare, and much faster than asking for each type
-        if (has_side_data or guard.spans) and guard.error_message(packet) is not None:
+    if track.declared_end() is None:  # read the other streams too, because only they can reveal truncation
+        demuxed = iter_packets(track.container.handle, ends=ends)
+    else:
+        demuxed = iter_packets(track.container.handle, stream)
+    for packet in demuxed:
+        if packet.stream is stream and not builder.try_add(packet):
             return None
-        if not packet.size:
-            if is_repeat_packet(packet):
-                return None
-            ended = True
-            continue
-        if ended or packet.pts is None or packet.is_corrupt or (has_side_data and packet.has_sidedata("new_extradata")):
-            return None
-        index = len(packets.pts)
-        packets.smallest_packet_bytes = min(packets.smallest_packet_bytes, packet.size)
-        packets.pts.append(packet.pts)
-        packets.dts.append(packet.pts if packet.dts is None else packet.dts)
-        durations.append(packet.duration or 0)
-        if not packet.is_discard:
-            displayed.append(index)
-        if packet.is_keyframe and (not packet.is_discard or index == 0):
-            packets.keyframes.append(index)
-            parameter_sets.add(parser.parameter_sets(packet) if parser else ())
-        if codec == "hevc" and (parser is None or not parser.is_base_layer(packet)):
-            packets.can_skip_nonreference = False  # frames of a higher temporal layer may refer to such a frame
-    if not packets.pts or not stream.time_base:
+    packets = builder.finish(ends)
+    if packets is None:
         return None
-    first = packets.keyframes[0] if packets.keyframes else 0
-    if track.container.format in BROADCAST_FORMATS and first > 0:
-        # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
-        displayed = array("q", (k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]))
-    ends[stream] = int(np.add(packets.pts, durations).max())
-    packets.file_end = track.container.latest_seconds(ends)
-    order = np.asarray(packets.pts)[displayed].argsort(kind="stable")
-    packets.display_order = array("q", np.asarray(displayed)[order].tobytes())
-    if displayed:
-        last = displayed[-1] if track.container.format == MP4 else packets.display_order[-1]
-        packets.last_duration = durations[last] * Fraction(stream.time_base)
-    # Parameter sets apply until new ones arrive, so GOPs can be skipped only if all carry the same ones, or none.
-    packets.can_skip_gops = _has_ordered_gops(packets) and len(parameter_sets) == 1
     if not trusts_order and are_pts_in_decoding_order(stream, list(packets.pts)):
         return None
     return packets if _has_reliable_times(stream, packets) else None
+
+
+class _IndexBuilder:
+    """Collects the packets of one video stream, in decoding order, into a `PacketIndex`."""
+
+    def __init__(self, track: VideoFileTrack) -> None:
+        self._track = track
+        self._is_hevc = track.codec == "hevc"
+        self._encryption_guard = track.encryption_guard
+        self._parser = NalParser.from_stream(track.stream)
+        self._packets = PacketIndex(can_skip_nonreference=track.codec in NONREFERENCE_CODECS)
+        self._displayed = _new_integers()  # the indices of the packets that no edit list hides
+        self._durations = _new_integers()  # in ticks
+        self._parameter_sets: set[object] = set()  # the distinct parameter sets that come with keyframes
+        self._has_ended = False  # an empty packet has flushed the decoder
+
+    def try_add(self, packet: Packet[Any]) -> bool:
+        """Add a packet, or return False if the packet shows that an index would be unreliable."""
+        has_side_data = bool(list(packet.iter_sidedata()))  # rare, and much faster than asking for each type
+        may_be_encrypted = has_side_data or self._encryption_guard.spans
+        if may_be_encrypted and self._encryption_guard.error_message(packet) is not None:
+            return False
+        size, pts = packet.size, packet.pts
+        if not size:
+            self._has_ended = True
+            return not is_repeat_packet(packet)
+        if self._has_ended or pts is None or packet.is_corrupt:
+            return False
+        if has_side_data and packet.has_sidedata("new_extradata"):  # the codec's parameters change
+            return False
+        self._append(packet, pts, size)
+        return True
+
+    def _append(self, packet: Packet[Any], pts: int, size: int) -> None:
+        packets, parser = self._packets, self._parser
+        index = len(packets.pts)
+        dts = packet.dts
+        packets.pts.append(pts)
+        packets.dts.append(pts if dts is None else dts)
+        packets.smallest_packet_bytes = min(packets.smallest_packet_bytes, size)
+        self._durations.append(packet.duration or 0)
+        is_displayed = not packet.is_discard
+        if is_displayed:
+            self._displayed.append(index)
+        if packet.is_keyframe and (is_displayed or index == 0):
+            packets.keyframes.append(index)
+            self._parameter_sets.add(parser.parameter_sets(packet) if parser else ())
+        if self._is_hevc and (parser is None or not parser.is_base_layer(packet)):
+            packets.can_skip_nonreference = False  # a higher temporal layer may refer to "non-reference" frames
+
+    def finish(self, stream_ends: dict[Any, int]) -> PacketIndex | None:
+        """Return the index, or None if there are no timed packets. `stream_ends` is {stream: its end in ticks}."""
+        packets, container, stream = self._packets, self._track.container, self._track.stream
+        if not packets.pts or not stream.time_base:
+            return None
+        video_end = int(np.add(packets.pts, self._durations).max())
+        packets.file_end = container.latest_seconds(stream_ends | {stream: video_end})
+        displayed = self._list_displayed_packets()
+        order = np.asarray(packets.pts)[displayed].argsort(kind="stable")
+        packets.display_order = array("q", np.asarray(displayed)[order].tobytes())
+        if displayed:
+            # In MP4, durations refer to decoding order.
+            last = displayed[-1] if container.format == MP4 else packets.display_order[-1]
+            packets.last_duration = self._durations[last] * Fraction(stream.time_base)
+        # Parameter sets apply until they are replaced, so GOPs can be skipped only if all keyframes have equal sets.
+        packets.can_skip_gops = _has_ordered_gops(packets) and len(self._parameter_sets) == 1
+        return packets
+
+    def _list_displayed_packets(self) -> MutableSequence[int]:
+        """Return the indices of the packets that yield a displayed frame, in decoding order."""
+        pts, keyframes = self._packets.pts, self._packets.keyframes
+        first = keyframes[0] if keyframes else 0
+        if self._track.container.format in BROADCAST_FORMATS and first > 0:
+            # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
+            return array("q", (index for index in self._displayed if index >= first and pts[index] >= pts[first]))
+        return self._displayed
 
 
 def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:

@@ -40,7 +40,7 @@ STILLS_FPS = 25  # assumed for thumbnails of an image folder, which has no rate
 
 
 class FrameReader:
-    """The frames of a track, from ascending start times. Where seeking is not possible, one decoder reads on."""
+    """Reads a track's frames from ascending start times. Without seeking, all calls share one decoding pass."""
 
     def __init__(self, source: MediaSource, track: FrameTrack) -> None:
         self._source = source
@@ -49,7 +49,7 @@ class FrameReader:
         self._error: MediaError | None = None  # what ended the sequential pass
 
     def read_from(self, seconds: Fraction) -> Generator[Frame, None, None]:
-        """Yield frames from the one displayed at `seconds`, or earlier. Close the result before the next call.
+        """Yield frames, starting at or before `seconds`. Close the generator before the next call.
 
         Raises:
             MediaError: Decoding failed. Later ranges may still be readable.
@@ -71,7 +71,7 @@ class FrameReader:
         if self._error is not None:
             raise self._error
         try:
-            while (frame := next(self._sequential, None)) is not None:  # `yield from` would close it too
+            while (frame := next(self._sequential, None)) is not None:  # `yield from` would close the shared pass
                 yield frame
         except MediaError as error:
             self._error = error
@@ -139,7 +139,7 @@ class AudioReader:
                 self.track.reopen() as reopened,
                 log_and_ignore(FFMPEG_ERRORS, log, "Decoding the audio from its start"),
             ):
-                # By the default stream: Matroska indexes only the video.
+                # Seek in the default stream, because Matroska indexes only the video.
                 reopened.container.handle.seek(int((target + reopened.container.clock_start) * av.time_base))
                 chunks = decode_track(reopened)
                 chunk = next(chunks, None)
@@ -179,7 +179,7 @@ class AudioReader:
             self._first = max(self._first, stop)
 
     def _convert(self, chunk: AudioChunk) -> Waveform:
-        """Return a chunk's samples in the track's declared format, which a broadcast may leave at any time."""
+        """Convert a chunk to the track's declared rate and channels. A broadcast may change both at any time."""
         channels = chunk.waveform.shape[1]
         if (chunk.rate, channels) == (self.rate, self.track.channels):
             return chunk.waveform

@@ -1,10 +1,10 @@
-"""Starts decoding in the middle of a file, with frames identical to those of a full decode.
+"""Starts decoding in the middle of a file, and yields the same frames as a full decode.
 
-That needs a real keyframe and the right parameter sets. These apply until the next ones arrive, and in concatenated
-clips they may appear in-band and only once:
+The decoder needs a real keyframe and the right parameter sets. Parameter sets apply until they are replaced, and in
+concatenated clips they may appear in-band and only once:
 
     packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
-                                             ^ a decoder that starts here would use those in the file's header
+                                             ^ a decoder that starts here would use the sets in the file's header
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ _cached_changes: tuple[object, list[int]] = (None, [])
 
 
 def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
-    """Yield frames from the one displayed at `seconds` (or slightly earlier), or nothing if they might be inexact.
+    """Yield frames, starting at or slightly before `seconds`. Yields nothing if the frames might be inexact.
 
-    Reopens the file and starts at the nearest preceding keyframe, backing off to earlier ones until decoding is exact.
+    Reopens the file, starts at the nearest preceding keyframe, and tries earlier keyframes until decoding is exact.
     """
     if not is_seekable(track):
         return
@@ -81,7 +81,7 @@ def are_pts_in_decoding_order(stream: Any, pts: list[int]) -> bool:
 
 
 def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
-    """Return whether decoding from `packets`, the first ones after a seek, gives the same frames as a full decode.
+    """Return whether decoding from the first `packets` after a seek gives the same frames as a full decode.
 
     This resets the track's decoder, and the caller must seek again afterward.
     """
@@ -101,8 +101,10 @@ def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
         handle.seek(ticks, stream=stream)
     except FFMPEG_ERRORS:
         return None
+    if not is_exact or not packets[0].is_keyframe:
+        return None
     pts: list[Any] = [packet.pts for packet in packets if packet.size]  # the final flush packet is empty and has no PTS
-    if not is_exact or not pts or None in pts or not packets[0].is_keyframe or are_pts_in_decoding_order(stream, pts):
+    if not pts or None in pts or are_pts_in_decoding_order(stream, pts):
         return None
     return track.container.to_seconds(stream, pts[0])
 
@@ -133,8 +135,8 @@ def _ends_before(sample: Frame | MediaError, seconds: Fraction) -> bool:
 
 
 def _is_keyframe(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
-    """Test-decode the first packet, or two if each is a field. An MP4 without a keyframe table flags every packet."""
-    for count in (1, 2):
+    """Check by decoding that `packets` start with a keyframe. An MP4 without a keyframe table flags every packet."""
+    for count in (1, 2):  # a frame takes two packets if each field is coded separately
         try:
             frames = [frame for packet in packets[:count] for frame in packet.decode()]
             frames += track.stream.decode(None)

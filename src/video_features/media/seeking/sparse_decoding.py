@@ -49,34 +49,16 @@ class _PacketMismatch(Exception):
 
 
 def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: FramePredicate) -> FramesOrError:
-    """Yield a track's frames, merging consecutive unwanted ones into one placeholder frame without pixels.
+    """Yield a track's frames. Each run of unwanted frames is merged into one placeholder frame without pixels.
 
     Yields nothing if the result might be inexact. After a late mismatch, all remaining frames are decoded normally.
     """
     wants_keyframes = isinstance(wants, KeyframePredicate)
-    if wants_keyframes:
-        is_supported = can_decode_only_keyframes(track)
-        min_share = MIN_KEYFRAME_SEGMENT_SHARE
-        min_frames = 1
-    else:
-        is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
-        min_share = MIN_SEGMENT_SHARE
-        min_frames = CHECKED_PACKETS + 1  # that many are decoded anyway, as a check
-    if not is_supported:
-        return
-    is_short = segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < min_share
-    if is_short and is_seekable(track):  # without seeking, all frames before the segment would be decoded too
-        if wants_keyframes:
-            log_once("keyframes: all frames of a very short time range are decoded, as that beats indexing the file")
-        return
-    try:
-        packets = get_packet_index(track)
-    except MediaError:  # a full decode fails too, and reports the error to the other tracks
-        return
-    if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
+    packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
+    if packets is None:
         return
     track.skips_frames = True
-    end: Fraction | None = None
+    end: Fraction | None = None  # the end of the last frame that was yielded
     with log_and_ignore((_PacketMismatch, *FFMPEG_ERRORS), log, "Sparse decoding failed"), track.reopen() as reopened:
         try:
             for frame in _SparseReader(reopened, packets, wants).frames():
@@ -88,16 +70,53 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         except MediaError as error:
             yield error
         return
+    # Sparse decoding has failed. If no frame was yielded yet, the caller decodes the video instead.
     if wants_keyframes:
         track.container.warnings.add(
             f"keyframes: all frames from {format_seconds(end or track.start_seconds)} on are decoded, "
             "as a frame is damaged or does not match its packet"
         )
-    if end is None:
-        return
+    if end is not None:
+        yield from _decode_all_after(track, end)
+
+
+def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_keyframes: bool) -> PacketIndex | None:
+    """Return the track's packet index, or None if sparse decoding would be inexact or would save no time."""
+    if wants_keyframes:
+        is_supported = can_decode_only_keyframes(track)
+        min_share = MIN_KEYFRAME_SEGMENT_SHARE
+        min_frames = 1
+    else:
+        is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
+        min_share = MIN_SEGMENT_SHARE
+        min_frames = CHECKED_PACKETS + 1  # that many are decoded anyway, as a check
+    if not is_supported:
+        return None
+    if _is_seeking_faster(track, segment, min_share):
+        if wants_keyframes:
+            log_once("keyframes: all frames of a very short time range are decoded, as that beats indexing the file")
+        return None
+    try:
+        packets = get_packet_index(track)
+    except MediaError:  # a full decode fails too, and reports the error to the other tracks
+        return None
+    if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
+        return None
+    return packets
+
+
+def _is_seeking_faster(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:
+    """Return whether a segment is so short that seeking to it and decoding all its frames beats indexing the file."""
+    if segment is None or not track.end_seconds:
+        return False
+    return segment.coverage(track.start_seconds, track.end_seconds) < min_share and is_seekable(track)
+
+
+def _decode_all_after(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
+    """Decode the track from its start, and yield the frames that end after `seconds`."""
     with track.reopen() as reopened:
         for sample in decode_track(reopened):
-            if isinstance(sample, MediaError) or sample.end_seconds > end:
+            if isinstance(sample, MediaError) or sample.end_seconds > seconds:
                 yield sample
 
 
@@ -110,16 +129,17 @@ class PacketRun:
 def plan_packet_runs(packets: PacketIndex, is_needed: bytearray) -> list[PacketRun]:
     """Return the runs of packets to decode, in order. `is_needed` has a 1 for each packet whose frame is needed."""
     runs: list[PacketRun] = []
-    is_joined = False  # the following GOP depends on this one
-    for stop, first in itertools.pairwise(reversed([*packets.keyframes, len(packets.pts)])):
-        needed = is_needed.rfind(1, first, stop)
-        if is_joined:
+    is_needed_by_next_gop = False
+    gops = list(itertools.pairwise([*packets.keyframes, len(packets.pts)]))
+    for first, stop in reversed(gops):
+        last_needed = is_needed.rfind(1, first, stop)  # -1 if no frame of this GOP is needed
+        if is_needed_by_next_gop:
             runs[-1].first = first
-        elif needed >= 0:
-            runs.append(PacketRun(first, needed + 1))
+        elif last_needed >= 0:
+            runs.append(PacketRun(first, last_needed + 1))
         # In an open GOP, a frame that is decoded after the keyframe but displayed before it may need the previous GOP.
-        is_joined = first > 0 and any(
-            is_needed[k] and packets.pts[k] < packets.pts[first] for k in range(first, needed + 1)
+        is_needed_by_next_gop = any(
+            is_needed[k] and packets.pts[k] < packets.pts[first] for k in range(first, last_needed + 1)
         )
     return runs[::-1]
 
@@ -132,12 +152,7 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
-        indices = sorted(self._wanted_frames(wants))
-        last = len(packets.display_order) - 1
-        if not isinstance(wants, KeyframePredicate):  # the last frame reveals truncation
-            indices = sorted({*indices, *self._frames_to_check(indices), last})
-        elif wants(self._times.starts[last], self._times.end):
-            indices.append(last)
+        indices = self._list_needed_frames(wants)
         self._is_needed = bytearray(len(packets.pts))
         for index in indices:
             self._is_needed[packets.display_order[index]] = 1
@@ -154,11 +169,21 @@ class _SparseReader:
         self._unread: Iterator[Packet[Any]] = self._demux()
         self._packet_index = 0  # index of the next packet
 
+    def _list_needed_frames(self, wants: FramePredicate) -> list[int]:
+        """Return the sorted display indices of the wanted frames, and of the frames that are decoded as a check."""
+        indices = sorted(self._wanted_frames(wants))
+        last = len(self._packets.display_order) - 1
+        if not isinstance(wants, KeyframePredicate):
+            return sorted({*indices, *self._frames_to_check(indices), last})  # the last frame reveals truncation
+        if wants(self._times.starts[last], self._times.end):
+            indices.append(last)
+        return indices
+
     def frames(self) -> Iterator[Frame]:
         """Yield each frame once, decoded or as part of a placeholder. Raises _PacketMismatch or an FFmpeg error."""
         count = len(self._packets.display_order)
         index = 0  # display index of the next frame
-        needed = next(self._needed, count)  # and of the next needed frame
+        needed = next(self._needed, count)  # display index of the next needed frame
         for run in self._runs:
             for decoded in self._decode(run):
                 position = self._packets.find_frame(decoded.pts)
@@ -202,17 +227,7 @@ class _SparseReader:
         """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it."""
         packets = self._packets
         if run.first - self._packet_index > MAX_PACKETS_TO_SKIP and self._track.container.format in SEEKABLE_FORMATS:
-            self._handle.seek(packets.seek_ticks(run.first), stream=self._track.stream)
-            self._unread = self._demux()
-            # The seek may land earlier than needed, and on packets that are never displayed.
-            for landed in self._unread:
-                position = packets.find_frame(landed.pts)
-                if position is not None:
-                    break
-            else:
-                raise _PacketMismatch
-            self._packet_index = packets.display_order[position]
-            self._unread = itertools.chain([landed], self._unread)
+            self._seek(run.first)
         if self._packet_index > run.first:
             raise _PacketMismatch
         for packet in self._unread:
@@ -222,6 +237,18 @@ class _SparseReader:
             if self._packet_index > run.first:
                 yield packet
             if self._packet_index == run.stop:
+                return
+        raise _PacketMismatch
+
+    def _seek(self, packet_index: int) -> None:
+        """Seek to a packet, and find out where the demuxer has landed, which may be earlier."""
+        self._handle.seek(self._packets.seek_ticks(packet_index), stream=self._track.stream)
+        self._unread = self._demux()
+        for packet in self._unread:
+            position = self._packets.find_frame(packet.pts)
+            if position is not None:  # skip the packets that are never displayed
+                self._packet_index = self._packets.display_order[position]
+                self._unread = itertools.chain([packet], self._unread)
                 return
         raise _PacketMismatch
 

@@ -29,7 +29,7 @@ NTSC_DRIFT = Fraction(1, 1_000_000)
 NTSC_BASES = (24, 30, 48, 60, 120, 240)  # each NTSC rate is one of these times 1000 / 1001
 # A frame that stays on screen this long after a range's start is content of the range, not the end of what came before.
 SLIDE_SECONDS = 1
-# A sampling rate this close to the video's, relatively, is the video's own: 29.97 is 30000/1001, but 30 is not.
+# A sampling rate within this relative tolerance counts as the video's own rate: 29.97 is 30000/1001, but 30 is not.
 SAME_RATE_TOLERANCE = Fraction(1, 10_000)
 # Stands for an open end in a `range` of ticks. The length of a range with two open ends must fit into 63 bits.
 UNBOUNDED_TICKS = 1 << 61
@@ -44,9 +44,9 @@ MAX_RELATIVE_LATENESS = 2 * NTSC_DRIFT
 
 
 def frame_number_to_seconds(number: Decimal, fps: Decimal) -> Decimal:
-    """Return the start of a frame in seconds. A rounded NTSC rate, such as 23.98, stands for the exact one.
+    """Return the start of a frame in seconds. A rounded NTSC rate, such as 23.98, stands for the exact rate.
 
-    The quotient is kept as long as it addresses the same frame, since stored outputs are named after it.
+    The plain `number / fps` is returned if it addresses the same frame, because stored outputs are named by that time.
     """
     seconds = number / fps
     exact_fps = Decimal(1000 * round(fps)) / 1001

@@ -108,7 +108,8 @@ def shots_from_transitions(
 class ShotTracker:
     """Finds the shots of `shots_from_transitions` while `frames` still grows, as soon as no later frame can alter them.
 
-    A transition never extends across a calm frame, and merges with the next one only within `MAX_BLACK_SECONDS`.
+    A calm frame is neither a cut nor part of a transition. A transition never extends across a calm frame, and merges
+    with the next transition only within `MAX_BLACK_SECONDS`.
 
     Attributes:
         start_seconds: The start of the current shot.
@@ -133,9 +134,10 @@ class ShotTracker:
         if calm is None:
             return []
         _add_transitions(transitions, frames, range(self._calm, calm), self._threshold)
-        may_merge = transitions and _duration(frames, transitions[-1].stop, calm + 1) <= MAX_BLACK_SECONDS
         self._calm = calm
-        self._pending = [transitions.pop()] if may_merge else []
+        self._pending = []
+        if transitions and _duration(frames, transitions[-1].stop, calm + 1) <= MAX_BLACK_SECONDS:
+            self._pending.append(transitions.pop())  # it may still merge with a later transition
         *final, current = shots_from_transitions(
             transitions, frames, drop_transitions=self._drop_transitions, start=self._first
         )
@@ -161,26 +163,37 @@ def merge_short_shots(shots: Iterable[Shot], frames: ScoredFrames, seconds: floa
         # Transition k lies between the shots k and k + 1.
         adjacent = [k for k in (index - 1, index) if 0 <= k < len(merged) - 1]
         index = min(adjacent, key=lambda k: merged[k].probability)
-        merged[index : index + 2] = [merged[index + 1]._replace(first=merged[index].first)]
+        earlier, later = merged[index], merged.pop(index + 1)
+        merged[index] = later._replace(first=earlier.first)
     return merged
 
 
 def split_long_shot(shot: Shot, frames: ScoredFrames, seconds: float) -> list[Shot]:
     """Split a shot at frame boundaries into the fewest equal parts of at most `seconds`."""
-    start = frames[shot.first].seconds
     length = _duration(frames, shot.first, shot.stop)
     longest = as_fraction(seconds)
     count = math.ceil(length / longest)
+    max_count = 2 * length / longest  # with very uneven frame durations, no count may fit
     while True:
-        times = (start + length * part / count for part in range(1, count))
-        firsts = (
-            bisect_left(frames, time, shot.first, shot.stop - 1, key=lambda frame: frame.seconds) for time in times
-        )
-        parts = list(pairwise(sorted({shot.first, *firsts, shot.stop})))
+        parts = _split_evenly(shot, frames, count)
         all_fit = all(stop - first == 1 or _duration(frames, first, stop) <= longest for first, stop in parts)
-        if all_fit or count > 2 * length / longest:
-            return [*(Shot(*part) for part in parts[:-1]), shot._replace(first=parts[-1][0])]
+        if all_fit or count > max_count:
+            break
         count += 1 + count // 100  # a part is one frame too long; steps of 1 % keep the search short
+    shots = [Shot(first, stop) for first, stop in parts]
+    shots[-1] = shot._replace(first=shots[-1].first)  # the last part keeps the shot's transition
+    return shots
+
+
+def _split_evenly(shot: Shot, frames: ScoredFrames, count: int) -> list[tuple[int, int]]:
+    """Return the frame ranges [first, stop) of at most `count` parts of a shot, which last about equally long."""
+    start = frames[shot.first].seconds
+    length = _duration(frames, shot.first, shot.stop)
+    boundaries = {shot.first, shot.stop}
+    for part in range(1, count):
+        time = start + length * part / count
+        boundaries.add(bisect_left(frames, time, shot.first, shot.stop - 1, key=lambda frame: frame.seconds))
+    return list(pairwise(sorted(boundaries)))
 
 
 def _duration(frames: ScoredFrames, first: int, stop: int) -> Fraction:

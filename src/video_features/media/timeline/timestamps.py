@@ -16,6 +16,7 @@ CLOCK_RESET_SECONDS = Fraction(1, 2)
 # A smaller gap or overlap between audio chunks is rounding. FFmpeg's aresample uses the same threshold.
 MIN_AUDIO_GAP_SECONDS = Fraction(1, 10)
 MAX_GAP_SECONDS = 3600  # a longer gap is a faulty timestamp
+MAX_AUDIO_OVERRUN_SECONDS = 1  # an audio timestamp that jumps further past the declared end is faulty
 FRAME_COUNT_TOLERANCE = 2  # a header that is off by this many frames still counts as right
 # A frame precedes a gap if it lasts more than LONG_HOLD_SECONDS and LONG_HOLD_RATIO times as long as the previous
 # frame, or more than MAX_HOLD_SECONDS.
@@ -25,7 +26,7 @@ MAX_HOLD_SECONDS = Fraction(60)
 
 
 class GapFinder:
-    """Finds gaps between frames in display order. `is_gap(start, end)` can veto one: the image may just be still."""
+    """Finds gaps between frames in display order. `is_gap(start, end)` can veto a gap, as the image may be still."""
 
     def __init__(self, fps: Fraction, is_gap: Callable[[Fraction, Fraction], bool] = lambda start, end: True) -> None:
         self.frame_duration = 1 / fps  # of the previous frame; set it, or call `frame_end` for every frame
@@ -53,7 +54,7 @@ class VideoExtent:
 
     @property
     def seconds(self) -> Fraction:
-        """The total duration. The last frame counts at most as an average one: MP4 with B-frames misreports it."""
+        """The total duration. MP4 with B-frames misreports the last frame's duration, so it is capped at the mean."""
         last = self.end - self.last_start
         if self.frames > 1:
             last = min(last, (self.last_start - self.start - self.gap_seconds) / (self.frames - 1))
@@ -70,7 +71,7 @@ class FrameTimes:
 
     starts: Sequence[Fraction]  # ascending
     end: Fraction  # of the last frame
-    keyframes: Container[int] | None = None  # their indices; if None, every frame counts as one
+    keyframes: Container[int] | None = None  # frame indices; if None, every frame counts as a keyframe
 
     def is_keyframe(self, index: int) -> bool:
         return self.keyframes is None or index in self.keyframes
@@ -119,7 +120,7 @@ class PresentationClock:
         self._start_ticks = start_ticks  # the timestamp at 0 s
         self._gap_finder = GapFinder(fps)
         self._last_pts = self._last_dts = -sys.maxsize
-        self._faulty_pts = self._faulty_dts = 0  # how often they failed to increase
+        self._faulty_pts = self._faulty_dts = 0  # how often the PTS and the DTS failed to increase
         self._clock_offset = Fraction(0)
         self._frames = 0
         self._first = self._last = Fraction(0)  # the start of the first and of the latest frame
@@ -127,33 +128,21 @@ class PresentationClock:
         self.is_unreliable = False  # True once a PTS was missing or did not increase
 
     def advance(self, pts: int | None, dts: int | None, *, expected: Fraction, known: int | None = None) -> Fraction:
-        """Return the next frame's start. Uses `expected` if it has no timestamp or the clock was reset.
+        """Return the next frame's start in seconds.
 
         Args:
-            known: Its time in ticks, if that is more reliable than its timestamps.
+            expected: The start to assume if the frame has no timestamp, or if the clock was reset.
+            known: The frame's time in ticks, from a source that is more reliable than `pts` and `dts`.
         """
-        if pts is None or pts <= self._last_pts:
-            self.is_unreliable = True
-        # Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS.
-        if pts is not None and pts <= self._last_pts:
-            self._faulty_pts += 1
-        if dts is not None and dts <= self._last_dts:
-            self._faulty_dts += 1
-        by_pts = dts if pts is None else pts
-        by_dts = pts if dts is None else dts
-        if by_pts is None or by_dts is None:
+        ticks = self._choose_timestamp(pts, dts)
+        if ticks is None:
             start = expected
         else:
-            self._last_pts, self._last_dts = by_pts, by_dts
-            ticks = by_pts if self._faulty_pts <= self._faulty_dts else by_dts
             if known is not None:
                 ticks = known
             start = self._time_base * (ticks - self._start_ticks) + self._clock_offset
             if start < self._last:
-                if self._last - start > CLOCK_RESET_SECONDS:
-                    self._clock_offset += expected - start
-                    start = expected
-                start = max(self._last, start)
+                start = self._repair_backward_step(start, expected)
         held = start - self._last  # the duration of the previous frame
         if not self._frames:
             self._first = start
@@ -164,6 +153,32 @@ class PresentationClock:
         self._frames += 1
         self._last = start
         return start
+
+    def _choose_timestamp(self, pts: int | None, dts: int | None) -> int | None:
+        """Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS."""
+        if pts is None:
+            self.is_unreliable = True
+        elif pts <= self._last_pts:
+            self.is_unreliable = True
+            self._faulty_pts += 1
+        if dts is not None and dts <= self._last_dts:
+            self._faulty_dts += 1
+        # If only one timestamp is present, it stands in for the other.
+        if pts is None:
+            if dts is None:
+                return None
+            pts = dts
+        if dts is None:
+            dts = pts
+        self._last_pts, self._last_dts = pts, dts
+        return pts if self._faulty_pts <= self._faulty_dts else dts
+
+    def _repair_backward_step(self, start: Fraction, expected: Fraction) -> Fraction:
+        """Return a start that does not precede the last frame. After a clock reset, all later frames are shifted."""
+        if self._last - start > CLOCK_RESET_SECONDS:
+            self._clock_offset += expected - start
+            start = expected
+        return max(self._last, start)
 
     def extent(self, end: Fraction) -> VideoExtent:
         """Return the extent of the frames so far, the last of which ends at `end`."""
@@ -180,7 +195,7 @@ class TimestampFaults:
     first_at: Fraction = Fraction(0)
 
     def add(self, at: Fraction, seconds: Fraction, *, is_new: bool = True) -> None:
-        """Count a fault of `seconds` at the time `at`. Unless `is_new`, it only prolongs the previous one."""
+        """Count a fault of `seconds` at the time `at`. Unless `is_new`, the seconds extend the previous fault."""
         if not self.count:
             self.first_at = at
         if is_new:
@@ -201,7 +216,7 @@ class AudioAligner:
 
     location: str  # for messages
     end: Fraction | None  # of the track, if known
-    is_aligned: bool = False  # the last chunk was on time, so one that directly follows it needs no `shift`
+    is_aligned: bool = False  # the last chunk was on time, so a chunk that directly follows it needs no `shift`
     _gaps: TimestampFaults = field(default_factory=lambda: TimestampFaults("gap"))
     _overlaps: TimestampFaults = field(default_factory=lambda: TimestampFaults("overlap"))
     _resets: TimestampFaults = field(default_factory=lambda: TimestampFaults("backward jump"))
@@ -220,11 +235,12 @@ class AudioAligner:
         Raises:
             MediaError: The timestamps jump past the end of the track, or by more than an hour.
         """
-        ahead = seconds + self._clock_offset - position
+        ahead = seconds + self._clock_offset - position  # positive for a gap, negative for an overlap
         self.is_aligned = False
         if step is not None and -CLOCK_RESET_SECONDS <= step <= 0:
             return Fraction(0)  # a clock that stands still carries no information
-        if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and abs(seconds - position) < MIN_AUDIO_GAP_SECONDS:
+        fits_original_clock = abs(seconds - position) < MIN_AUDIO_GAP_SECONDS
+        if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and fits_original_clock:
             self._clock_offset = Fraction(0)  # a single timestamp was wrong; the clock was not reset
             return Fraction(0)
         if -ahead > CLOCK_RESET_SECONDS:
@@ -240,15 +256,19 @@ class AudioAligner:
         if ahead < MIN_AUDIO_GAP_SECONDS:
             self.is_aligned = True
             return Fraction(0)
-        is_beyond_the_end = self.end is not None and position <= self.end < seconds - 1
-        if is_beyond_the_end or ahead > MAX_GAP_SECONDS:
-            raise MediaError(
-                f"{self.location}: the audio timestamps jump from {float(position):.2f} s to "
-                f"{float(position + ahead):.2f} s",
-                hints=["is the file damaged?"],
-            )
+        self._check_gap(position, ahead, seconds)
         self._gaps.add(position, ahead)
         return ahead
+
+    def _check_gap(self, position: Fraction, gap: Fraction, chunk_start: Fraction) -> None:
+        """Raise MediaError if a gap at `position` is too long to be real, or jumps over the end of the track."""
+        jumps_over_end = self.end is not None and position <= self.end < chunk_start - MAX_AUDIO_OVERRUN_SECONDS
+        if jumps_over_end or gap > MAX_GAP_SECONDS:
+            raise MediaError(
+                f"{self.location}: the audio timestamps jump from {float(position):.2f} s to "
+                f"{float(position + gap):.2f} s",
+                hints=["is the file damaged?"],
+            )
 
     def warnings(self) -> Iterator[str]:
         """Yield a warning for each kind of fault that was repaired."""

@@ -63,7 +63,7 @@ class Window:
     def cycled(self, items: int) -> int:
         """Return how many of the last items `tail="cycle"` repeats to fill a last window; 0 for none.
 
-        The rule is that of v-iashin/video_features at 662ec51caf59 (`form_iter_list`).
+        The rule follows `form_iter_list` in v-iashin/video_features at 662ec51caf59.
         """
         is_rest_negligible = items >= self.size and items % self.size < self.size / 5
         if self.tail != "cycle" or is_rest_negligible:
@@ -117,7 +117,7 @@ class AudioWindow:
 
     def rows(self, samples: int) -> int:
         """Return the number of windows over this many samples."""
-        # The latest start, after rounding, of a full window, or with "all" of any window.
+        # The last sample at which a full window can start. With tail="all", a window can start at any sample.
         last_start = samples - (1 if self.tail == "all" else self.size)
         full = math.ceil((last_start + Fraction(1, 2)) / (self.step_seconds * self.rate)) if last_start >= 0 else 0
         has_tail_window = self.tail != "drop" and self._has_new_frames(full, samples)

@@ -1,4 +1,4 @@
-"""Presentation times for a stream that stores only decoding times, as in AVI or in a copy of one.
+"""Presentation times for a stream that stores only decoding times, as in AVI or in a file remuxed from AVI.
 
 FFmpeg guesses the PTS of such packets. In truth, frames take the packets' times in display order:
 
@@ -25,11 +25,11 @@ class _Packet(NamedTuple):
 
 
 class DecodingTimes:
-    """Follows the packets and frames of a stream from its start.
+    """Corrects the timestamps of a stream's frames. It must see every packet and frame from the stream's start.
 
     Attributes:
         uses_dts: Whether the packets' DTS are the times of the frames.
-        has_corrected: Whether some frame has got another time than its PTS.
+        has_corrected: Whether the time of any frame so far differs from its PTS.
     """
 
     def __init__(self, container_format: str, codec: str, *, has_b_frames: bool) -> None:
@@ -40,10 +40,10 @@ class DecodingTimes:
         self._follows_packets = self.uses_dts or (has_b_frames and codec in FREELY_REORDERED_CODECS)
         self._packets = deque[_Packet](maxlen=MAX_DELAYED_FRAMES)
         self._is_recording = self._follows_packets
-        self._delay: int | None = None  # in packets
-        self._last_number: int | None = None  # of the packet whose time the latest frame took
-        self._last_ticks = -1  # of the latest frame of a packed stream
-        self._packets_per_frame = 1  # 2 if each is a field
+        self._delay: int | None = None  # by how many packets the decoder's output lags behind its input
+        self._last_number: int | None = None  # the number of the packet whose time the latest frame took
+        self._last_ticks = -1  # the time of the latest frame, in a stream with packed B-frames
+        self._packets_per_frame = 1  # 2 if each packet is a field
 
     def add_packet(self, pts: int | None, dts: int | None) -> None:
         if not self._is_recording:
@@ -55,39 +55,60 @@ class DecodingTimes:
             self._packets.append(_Packet(0 if previous is None else previous.number + 1, pts, dts))
 
     def take_time(self, pts: int | None, dts: int | None) -> int | None:
-        """Return the time of the next frame in ticks, or None if its own timestamps have to do.
+        """Return the corrected time of the next decoded frame in ticks, or None to keep FFmpeg's timestamps.
 
         Args:
-            pts: That of the packet that held the frame.
-            dts: That of the packet after which the decoder returned it. None at the end of the stream.
+            pts: The PTS of the packet that held the frame.
+            dts: The DTS of the packet after which the decoder returned the frame. None at the end of the stream.
         """
         ticks = None
-        if self._may_be_packed:  # DivX and Xvid put two frames in one packet, which misleads FFmpeg's guess
-            ticks = dts if dts is not None or pts is None else max(pts, self._last_ticks + 1)
-            self._last_ticks = ticks or 0
-        elif self._follows_packets and (packet := self._take_packet(pts, dts)):
-            ticks = packet.dts if self.uses_dts else packet.pts
+        if self._may_be_packed:
+            ticks = self._take_packed_time(pts, dts)
+        elif self._follows_packets:
+            packet = self._take_packet(pts, dts)
+            if packet is not None:
+                ticks = packet.dts if self.uses_dts else packet.pts
         if ticks is not None and ticks != pts:
             self.has_corrected = True
         return ticks
 
+    def _take_packed_time(self, pts: int | None, dts: int | None) -> int | None:
+        """Time a frame by its DTS. DivX and Xvid put two frames in one packet, so FFmpeg guesses a wrong PTS."""
+        ticks = dts
+        if dts is None and pts is not None:  # flushed at the end of the stream: keep timestamps increasing
+            ticks = max(pts, self._last_ticks + 1)
+        self._last_ticks = ticks or 0
+        return ticks
+
     def _take_packet(self, pts: int | None, dts: int | None) -> _Packet | None:
-        """Going by the decoder's delay, and not by a count of frames, survives packets that yield no frame."""
-        latest = next((packet for packet in reversed(self._packets) if dts is not None and packet.dts == dts), None)
+        """Return the packet whose stored time belongs to the next frame, or None if that packet is unknown.
+
+        The packet lies a constant delay before the packet that was decoded last. Counting frames instead would go wrong
+        after a packet that yields no frame.
+        """
+        latest = self._find_by_dts(dts)
         if latest is None and not self._is_recording:
-            # Not sooner: how far the packets are ahead of the frames depends on the number of decoder threads.
+            # The recorded packets are used up. Stopping sooner would make the times depend on the number of threads.
             self._follows_packets = False
             return None
-        if self._last_number is None:
+        if self._last_number is None:  # the first frame keeps its own packet, and reveals the delay
             number = next((packet.number for packet in self._packets if packet.pts == pts), None)
             if number is None:
                 return None
-            self._delay = None if latest is None else latest.number - number
+            if latest is not None:
+                self._delay = latest.number - number
         elif latest is not None and self._delay is not None:
             number = latest.number - self._delay
             self._packets_per_frame = 2 if number - self._last_number == 2 else 1
-        else:
+        else:  # the delay cannot be applied, as at the end of the stream
             number = self._last_number + self._packets_per_frame
         self._last_number = number
         position = number - self._packets[0].number
         return self._packets[position] if 0 <= position < len(self._packets) else None
+
+    def _find_by_dts(self, dts: int | None) -> _Packet | None:
+        if dts is not None:
+            for packet in reversed(self._packets):
+                if packet.dts == dts:
+                    return packet
+        return None

@@ -28,6 +28,8 @@ FORMATS_WITHOUT_DECLARED_END = {"avi", "mpeg", "mpegts"}
 MIN_CLOCK_RATE = 1000  # FFmpeg may report a tick rate from this value up as the frame rate
 RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal
 MAX_FPS_RATIO = Fraction(5, 4)  # warn if the real frame rate exceeds the declared one by this factor
+MAX_FRAME_COUNT_ERROR = Fraction(2, 100)  # the declared rate is corrected if it mispredicts the frame count by more
+MAX_HIDDEN_PACKET_SHARE = Fraction(1, 10)  # warn if a larger share of the packets produces no frame
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
 
 
@@ -101,23 +103,31 @@ class VideoTrackMetadata(FileTrack[Frame]):
         slideshow. None if the header is right, or if the last packet is missing.
         """
         is_reordered = self.container.format == MP4 and self.stream.codec_context.has_b_frames
-        is_complete = self.stream.frames or self.index_summary  # else the index grows as the file is read
-        entries = self.stream.index_entries
-        if not is_complete or not (is_reordered or self.index_summary) or not len(entries):
-            return None
-        pts = [0]
+        is_header_unreliable = is_reordered or self.index_summary is not None
+        is_index_complete = self.stream.frames or self.index_summary  # else the index grows as the file is read
+        if is_header_unreliable and is_index_complete and len(self.stream.index_entries):
+            return self._read_end_of_last_gop()
+        return None
+
+    def _read_end_of_last_gop(self) -> Fraction | None:
+        """Return the end of the last displayed frame in seconds, or None if the index's last packet cannot be read."""
+        last_indexed_dts = self.stream.index_entries[-1].timestamp
+        latest_pts = 0
         last_dts = None
         last_duration = 0
         with self.container.probe() as handle:
             stream = handle.streams[self.stream.index]
-            handle.seek(entries[-1].timestamp, stream=stream)
+            handle.seek(last_indexed_dts, stream=stream)
             for packet in iter_packets(handle, stream):
-                if packet.size and not packet.is_corrupt:
-                    last_dts = packet.dts
-                    if not packet.is_discard and packet.pts is not None:
-                        pts.append(packet.pts)
-                        last_duration = packet.duration or 0
-        return self._to_seconds(max(pts) + last_duration) if last_dts == entries[-1].timestamp else None
+                if not packet.size or packet.is_corrupt:
+                    continue
+                last_dts = packet.dts
+                if not packet.is_discard and packet.pts is not None:
+                    latest_pts = max(latest_pts, packet.pts)
+                    last_duration = packet.duration or 0
+        if last_dts != last_indexed_dts:
+            return None
+        return self._to_seconds(latest_pts + last_duration)
 
     @cached_property
     def _time_base(self) -> Fraction:
@@ -127,8 +137,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
     def _avi_frames(self) -> int:
         """An AVI's frame count including repeated frames; 0 if its end or its index is missing.
 
-        A repeated frame is an empty chunk, which FFmpeg counts but does not output. Trailing ones appear only in the
-        header's count, and are ignored, as in the ffmpeg command.
+        A repeated frame is an empty chunk, which FFmpeg counts but does not output. Repeats at the end appear only in
+        the header's count, and are ignored, as in the ffmpeg command.
         """
         entries = self.stream.index_entries
         if self.container.format != "avi" or not len(entries):
@@ -175,31 +185,39 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     def check_header(self, extent: VideoExtent, *, packets: int) -> None:
         """Correct the frame rate, and warn if the header contradicts the frames decoded from `packets` packets."""
-        frames = extent.frames
-        fps = self.fps
-        declared = self._declared_frames
-        lengths = [extent.seconds_without_gaps, extent.seconds] if self.gaps.may_exist else [extent.seconds]
-        if not lengths[0] > 0:
+        durations = [extent.seconds_without_gaps, extent.seconds] if self.gaps.may_exist else [extent.seconds]
+        if durations[0] <= 0:
             return
-        mismatches = []
-        tolerance = max(FRAME_COUNT_TOLERANCE, frames // 50)  # or 2 %
-        if all(abs(frames - fps * length) > tolerance for length in lengths):
-            self.fps = as_fraction(frames / lengths[0])
-            # Without a declared end, the rate was only FFmpeg's guess. Variable rates are often declared slightly
-            # wrong, and too high for recordings that drop duplicate frames.
-            if self.end_seconds is not None and self.fps > fps * MAX_FPS_RATIO:
-                mismatches.append(f"{float(fps):.6g} frames per second, but the average is {float(self.fps):.6g}")
-        if declared and abs(declared - frames) > FRAME_COUNT_TOLERANCE:
-            mismatches.append(f"{pluralize(declared, 'frame')}, but {frames} are displayed")
-        length = self._declared_duration()
-        if length is not None and extent.seconds > length + FRAME_COUNT_TOLERANCE / fps:
-            mismatches.append(f"a duration of {float(length):.2f} s, but the frames last {float(extent.seconds):.2f} s")
-        hidden = packets - frames
-        are_many_hidden = hidden > max(FRAME_COUNT_TOLERANCE, packets // 10)  # or 10 %
-        may_be_fields = self._is_interlaced and packets <= 2 * frames + FRAME_COUNT_TOLERANCE
+        declared_fps = self.fps
+        tolerance = max(FRAME_COUNT_TOLERANCE, int(extent.frames * MAX_FRAME_COUNT_ERROR))
+        if all(abs(extent.frames - declared_fps * seconds) > tolerance for seconds in durations):
+            self.fps = as_fraction(extent.frames / durations[0])
+        mismatches = self._list_header_mismatches(extent, declared_fps)
         if mismatches:
             self.container.warnings.add(f"the video header declares {'; '.join(mismatches)}")
-        elif are_many_hidden and not may_be_fields:
+        else:
+            self._warn_about_hidden_packets(packets, extent.frames)
+
+    def _list_header_mismatches(self, extent: VideoExtent, declared_fps: Fraction) -> list[str]:
+        """Describe how the declared rate, frame count and duration differ from the real frames."""
+        mismatches = []
+        # Without a declared end, the rate was only FFmpeg's guess. Variable rates are often declared slightly wrong,
+        # and too high for recordings that drop duplicate frames.
+        if self.fps > declared_fps * MAX_FPS_RATIO and self.end_seconds is not None:
+            mismatches.append(f"{float(declared_fps):.6g} frames per second, but the average is {float(self.fps):.6g}")
+        count = self._declared_frames
+        if count and abs(count - extent.frames) > FRAME_COUNT_TOLERANCE:
+            mismatches.append(f"{pluralize(count, 'frame')}, but {extent.frames} are displayed")
+        length = self._declared_duration()
+        if length is not None and extent.seconds > length + FRAME_COUNT_TOLERANCE / declared_fps:
+            mismatches.append(f"a duration of {float(length):.2f} s, but the frames last {float(extent.seconds):.2f} s")
+        return mismatches
+
+    def _warn_about_hidden_packets(self, packets: int, frames: int) -> None:
+        hidden = packets - frames
+        are_many_hidden = hidden > FRAME_COUNT_TOLERANCE and hidden > packets * MAX_HIDDEN_PACKET_SHARE
+        may_be_fields = self._is_interlaced and packets <= 2 * frames + FRAME_COUNT_TOLERANCE
+        if are_many_hidden and not may_be_fields:
             self.container.warnings.add(f"{hidden} of {packets} video packets produced no frame")
 
     def _declared_duration(self) -> Fraction | None:
@@ -223,7 +241,7 @@ class MissingFrameDetector:
         self._container = container
 
     def has_gap(self, start: Fraction, end: Fraction) -> bool:
-        """Return whether frames are missing between two times in seconds. They are not if the audio continues."""
+        """Return whether frames are missing between two times. If the audio continues, the image is merely still."""
         return not any(
             first <= start + MAX_AUDIO_PAUSE_SECONDS and end - MAX_AUDIO_PAUSE_SECONDS <= last
             for first, last in self._audio_ranges
@@ -242,14 +260,8 @@ class MissingFrameDetector:
             # Decoding reports a damaged file.
             with log_and_ignore(FFMPEG_ERRORS, log, "The scan of audio packets ended early"):
                 for packet in iter_packets(handle, *handle.streams.audio):
-                    if packet.pts is None:
-                        continue
-                    stream_runs = runs.setdefault(packet.stream, [])
-                    pause = (packet.pts - stream_runs[-1][1]) * packet.time_base if stream_runs else None
-                    if pause is not None and 0 <= pause <= MAX_AUDIO_PAUSE_SECONDS:
-                        stream_runs[-1][1] = packet.pts
-                    else:
-                        stream_runs.append([packet.pts, packet.pts])
+                    if packet.pts is not None:
+                        _add_to_audio_runs(runs.setdefault(packet.stream, []), packet.pts, packet.time_base)
             return [
                 (reopened.to_seconds(stream, first), reopened.to_seconds(stream, last))
                 for stream, stream_runs in runs.items()
@@ -257,10 +269,25 @@ class MissingFrameDetector:
             ]
 
 
+def _add_to_audio_runs(runs: list[list[int]], pts: int, time_base: Fraction) -> None:
+    """Extend the last [first PTS, last PTS] run to a packet, or start a new run after a pause or a backward jump."""
+    if runs:
+        last_run = runs[-1]
+        pause_seconds = (pts - last_run[1]) * time_base
+        if 0 <= pause_seconds <= MAX_AUDIO_PAUSE_SECONDS:
+            last_run[1] = pts
+            return
+    runs.append([pts, pts])
+
+
 def _declared_fps(stream: Any) -> Fraction:
     """Return the declared or guessed frame rate. For DV and one-frame transport streams, FFmpeg gives the tick rate."""
     rates = [rate for rate in (stream.average_rate, stream.guessed_rate, stream.codec_context.framerate) if rate]
     if len(rates) > 1 and rates[0] == rates[1]:
         return Fraction(rates[0])
-    clock = 1 / stream.time_base if stream.time_base else 0
-    return Fraction(next((rate for rate in rates if rate != clock or rate < MIN_CLOCK_RATE), DEFAULT_FPS))
+    tick_rate = 1 / stream.time_base if stream.time_base else 0
+    for rate in rates:
+        is_tick_rate = rate == tick_rate and rate >= MIN_CLOCK_RATE
+        if not is_tick_rate:
+            return Fraction(rate)
+    return DEFAULT_FPS

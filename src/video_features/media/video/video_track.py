@@ -83,7 +83,8 @@ class VideoFileTrack(VideoTrackMetadata):
             if packet.is_corrupt and self.codec == "hevc":  # FFmpeg's HEVC decoder does not mark its frames
                 self._incomplete.add(packet.pts)
         elif is_repeat_packet(packet):  # the decoder would treat it as the end of the stream
-            until = (packet.pts if packet.pts is not None else packet.dts or 0) + (packet.duration or 0)
+            start = packet.dts if packet.pts is None else packet.pts
+            until = (start or 0) + (packet.duration or 0)
             self._repeated_until = max(self._repeated_until, self._to_seconds(until))
             return ()
         return super()._decode_packet(packet)
@@ -102,7 +103,7 @@ class VideoFileTrack(VideoTrackMetadata):
     def _flush(self) -> Iterator[Frame]:
         """Yield the last frame, whose end follows from its declared duration and any repeat packets."""
         if self._pending is not None and self.decoded_until is not None:
-            if self.container.format == MP4:  # there, durations refer to decoding order, so use the last packet's
+            if self.container.format == MP4:  # MP4 stores durations in decoding order, so use the last packet's
                 self.decoded_until = self._pending[1] + self._duration(self._last_duration)
             if self._error is None:
                 self.decoded_until = max(self.decoded_until, self._repeated_until)
@@ -166,7 +167,7 @@ def is_repeat_packet(packet: Packet[Any]) -> bool:
 
 
 def _limit_decoder_threads(context: Any) -> None:
-    """Lower FFmpeg's thread count, one more than there are cores, to what memory, CPU quotas and workers allow."""
+    """Lower FFmpeg's default thread count (cores + 1) to what memory, CPU quotas and workers allow."""
     max_by_memory = MAX_DECODER_PIXELS // max(1, context.width * context.height)  # each thread holds a frame
     cpus = 1 if is_user_worker() else available_cpus()
     threads = min(max_by_memory, cpus + 1)
