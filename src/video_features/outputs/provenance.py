@@ -24,9 +24,6 @@ from ..storage.atomic_write import short_hash
 from ..storage.file_versions import is_unchanged
 from ..storage.paths.locations import is_absolute_anywhere
 from ..weights import LocalWeights
-from .legacy_revisions import PWC_WARP_REVISION as PWC_WARP_REVISION
-from .legacy_revisions import has_legacy_i3d_padding as has_legacy_i3d_padding
-from .legacy_revisions import has_legacy_pwc_warp as has_legacy_pwc_warp
 from .model_signature import ModelSignature
 
 T = TypeVar("T")

@@ -35,8 +35,9 @@ from ..settings.recipes import Recipe
 from ..settings.shared import is_set
 from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
-from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
 from .notices import warn_about_unused_prompts
+from .preparing.checks import check_distinct_folders
+from .preparing.run_videos import collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
 from .resume.known_videos import count_missing
 from .resume.mixed_settings import MixedSettingsNotice

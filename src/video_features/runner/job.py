@@ -18,11 +18,7 @@ from .engines.base import Observer
 from .engines.executor_factory import choose_executor
 from .finishing import count_missing_videos, prune_outputs, write_recipe_files
 from .notices import RunNotices
-from .preparing.checks import check_distinct_folders as check_distinct_folders
 from .preparing.prepared_run import PreparedRun, prepare_run
-from .preparing.run_videos import collect_request_videos as collect_request_videos
-from .preparing.run_videos import iter_named_tasks as iter_named_tasks
-from .preparing.run_videos import resolve_folders as resolve_folders
 from .request import Request
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler

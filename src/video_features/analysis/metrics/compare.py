@@ -14,7 +14,8 @@ import numpy as np
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message
-from ...outputs.provenance import FIRST_REVISION, PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
+from ...outputs.legacy_revisions import PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
+from ...outputs.provenance import FIRST_REVISION
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...results.time_ranges import has_uneven_steps

@@ -8,7 +8,7 @@ from functools import partial
 from ...extraction import Extractor
 from ...messages import Message, Setting
 from ...results import Features
-from .video_probe import VideoProbe
+from ..legacy import VideoProbe
 
 # Settings that show in the file and folder names, the frame rate or the number of embeddings.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}

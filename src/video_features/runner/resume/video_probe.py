@@ -1,3 +1,0 @@
-"""Re-exports `VideoProbe` for `bare_arrays`."""
-
-from ..legacy import VideoProbe as VideoProbe
