@@ -59,6 +59,15 @@ def test_stream_keeps_its_own_fields_and_methods():
     assert stream.changed(parts=3).parts == replace(stream, parts=3).parts == 3
 
 
+def test_released_names_of_the_model_host_work():
+    extractor = load(Clips, device="cpu")
+    (stream,) = extractor.streams
+    host = extractor.vf_get_host(stream)
+    assert extractor.get_runner(stream) is host
+    assert stream.model_slot.runner is host
+    assert host.model is host.runner
+
+
 def test_names_of_5aa10e0_work_where_they_are_free():
     structure = ModelStructure(feature_maps="body")
     stream = replace(embed(Clips), structure=structure).changed(parts={"a": (1,), "b": (3,)})

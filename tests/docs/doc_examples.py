@@ -152,8 +152,8 @@ def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
 def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
 
-    def load(runner: ModelHost, placement: Placement, cache_key: str) -> None:
-        runner.model = Runner(runner.stream, placement)  # type: ignore[assignment]
+    def load(host: ModelHost, placement: Placement, cache_key: str) -> None:
+        host.runner = Runner(host.stream, placement)  # type: ignore[assignment]
 
     def load_text_encoder(family: Any, path: Path) -> Any:
         return lambda texts: np.ones((len(texts), 512), np.float32)

@@ -13,7 +13,7 @@ from .._utils.legacy_names import add_attribute_aliases, rename_keywords
 from ..extraction.extractor import Extractor, count_test_samples, has_local_weights
 from ..extraction.inference.batching import Batcher, collate_crop
 from ..extraction.inference.model_host import ModelHost, get_model_host
-from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream, list_outputs, split_outputs
+from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, ModelSlot, Stream, list_outputs, split_outputs
 from ..extraction.time_steps import TimeSteps
 from .attributes import add_method_aliases
 
@@ -43,6 +43,7 @@ def adapt_extraction(package: Any) -> None:
     add_attribute_aliases(TimeSteps, {"rows": "count_steps"})
     add_attribute_aliases(Batcher, {"run_all": "flush_all"})
     add_attribute_aliases(ModelHost, {"model": "runner"})
+    add_attribute_aliases(ModelSlot, {"runner": "host"})
     _add_stream_attributes(Stream)
     _add_extractor_attributes(Extractor)
     _add_fallbacks(Stream, STREAM_METHODS)

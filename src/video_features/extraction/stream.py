@@ -91,9 +91,6 @@ class ModelSlot:
     is_custom: bool = False
     signature: ModelSignature | None = None
 
-    def __init__(self) -> None:
-        self.legacy_verdicts: dict[str, bool] = {}  # see `differs_when_recomputed`
-
 
 class _Inferred(int):
     """A true `is_normalized` that was not declared, so that a copy with another `postprocess` does not inherit it."""
