@@ -219,7 +219,8 @@ class FolderItems:
 
     def _iter_chosen(self) -> Iterator[tuple[int, SavedOutput]]:
         listing = self.index.listing
-        return ((index, output) for index, output in enumerate(listing.outputs) if index not in listing.unchosen)
+        unchosen = listing.find_unchosen()
+        return ((index, output) for index, output in enumerate(listing.outputs) if index not in unchosen)
 
     def _add_all(self, outputs: Iterable[SavedOutput]) -> None:
         for output in outputs:

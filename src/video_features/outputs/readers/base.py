@@ -63,7 +63,7 @@ class SavedOutput(ABC):
 
     @property
     def contents(self) -> set[str]:
-        """What it holds: the suffix of each of its formats, and PREDICTIONS and PREVIEW if it has them."""
+        """The suffix of each format that the output is saved in, plus PREDICTIONS and PREVIEW if they were saved."""
         return {self.suffix, PREDICTIONS} if self.has_predictions else {self.suffix}
 
     @property
@@ -82,7 +82,7 @@ class SavedOutput(ABC):
         return self
 
     def copy(self) -> SavedOutput:
-        """Return the output as another object, to read its metadata without keeping that in memory with this one."""
+        """Return a copy, whose metadata can be read without being cached on this object."""
         return self
 
     @abstractmethod
@@ -159,7 +159,7 @@ class SavedOutput(ABC):
 class CatalogedOutput(SavedOutput):
     """An output whose metadata is restored from its catalog entry when it is needed."""
 
-    entry: CatalogEntry = field()  # without a default, which the property of the base class would be
+    entry: CatalogEntry = field()  # keeps the base class's property from becoming this field's default
 
     @property
     def name(self) -> str:

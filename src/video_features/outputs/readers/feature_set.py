@@ -60,7 +60,7 @@ class FeatureSet:
 
 
 def report_reduced_outputs(output: SavedOutput, key: str | None = None) -> None:
-    """Say what an analysis, which takes one vector per time step, makes of several layers or modules."""
+    """Log how an output with several layers or modules is reduced to the one vector per step that analysis needs."""
     provenance = output.metadata.provenance
     first, *others = output.metadata.shapes
     layers = provenance.settings.get("layers")
@@ -72,7 +72,7 @@ def report_reduced_outputs(output: SavedOutput, key: str | None = None) -> None:
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:
-    """Return the only set, or the only one with a label in `among`. Raises SettingsError if there are several."""
+    """Return the only set, or the only set with a label in `among`. Raises SettingsError if there are several."""
     preferred = {label: feature_set for label, feature_set in feature_sets.items() if label in among}
     feature_sets = preferred or feature_sets
     (label, feature_set), *others = feature_sets.items()

@@ -16,7 +16,7 @@ from .index import load_index
 log = logging.getLogger(__name__)
 
 TEXT_TABLE_SUFFIXES = (".csv", ".json", ".edl", ".otio", ".srt", ".vtt")
-SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte among the first of these
+SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte within this many bytes of their start
 
 
 def folder_inputs(path: PathLike | None) -> LazyInputs | None:
@@ -28,10 +28,10 @@ def folder_inputs(path: PathLike | None) -> LazyInputs | None:
 
 
 def _may_be_folder_input(root: Location, location: Location) -> bool:
-    """Rule out a text table that has no other name and is outside the folder. Listing 20,000 videos takes seconds."""
+    """Return False for a text table outside the folder that is not a link. This check avoids a slow listing."""
     if not isinstance(location, Path) or not location.name.endswith(TEXT_TABLE_SUFFIXES):
         return True
-    if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # of a checkpoint
+    if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # a weights index
         return True
     with log_and_ignore(OSError, log, "%s may be an input", location), location.open("rb") as file:
         parents = (*location.resolve().parents, *location.absolute().parents)
@@ -41,7 +41,7 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
 
 
 def _list_folder_inputs(root: Location) -> Iterator[Location]:
-    # Not a folder; the command reports that when it reads it.
+    # If `root` is not a folder, the command reports the error when it reads the features.
     with log_and_ignore(OutputError, log, "No inputs in %s", root):
         for video in load_index(root).videos:
             if video.sources:

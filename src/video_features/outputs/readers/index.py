@@ -1,4 +1,4 @@
-"""`OutputIndex`: the one reader of an output folder, on which every command and the viewer stand."""
+"""`OutputIndex`: the reader through which every command and the viewer access an output folder."""
 
 from __future__ import annotations
 
@@ -83,29 +83,28 @@ class OutputIndex:
         self.listing = OutputListing(root, outputs)
         self._warned_labels = set[str]()
 
-    @property
-    def _videos(self) -> list[SavedVideo]:
-        return self.listing.all_videos
-
     @cached_property
     def _names(self) -> VideoNames:
-        return VideoNames(self._videos)
+        return VideoNames(self.listing.group_all())
 
     def _get_names_near(self, name: str) -> VideoNames:
-        """Return the names of the videos that `name` may mean, and of few others."""
-        if not self.listing.is_complete:
-            lookup = self.listing.lookup
-            positions = lookup.find_names(list_lookup_names(name))
-            file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
-            if file is not None and not lookup.find_recorded_path(file.identity.address):  # a link may lead to it
-                positions += lookup.find_size_and_time(file.size_bytes, file.modified_ns)
-            videos = self.listing.list_videos(positions)
-            if not self.listing.is_complete:
-                return VideoNames(videos)
-        return self._names
+        """Return a `VideoNames` that covers every video that `name` may mean, grouping as few outputs as possible."""
+        if self.listing.is_complete:
+            return self._names
+        lookup = self.listing.lookup
+        positions = lookup.find_names(list_lookup_names(name))
+        file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+        if file is not None and not lookup.find_recorded_path(file.identity.address):
+            # The file may have been extracted through a symlink with another name.
+            positions += lookup.find_size_and_time(file.size_bytes, file.modified_ns)
+        videos = self.listing.list_videos(positions)
+        if self.listing.is_complete:  # there were so many candidates that all outputs were grouped
+            return self._names
+        return VideoNames(videos)
 
     def __repr__(self) -> str:
-        return f"OutputIndex({self.name!r}, {pluralize(len(self._videos), 'video')}, features={self.features})"
+        videos = pluralize(len(self.listing.group_all()), "video")
+        return f"OutputIndex({self.name!r}, {videos}, features={self.features})"
 
     @property
     def name(self) -> str:
@@ -114,8 +113,10 @@ class OutputIndex:
 
     @cached_property
     def videos(self) -> list[SavedVideo]:
-        """The videos, sorted by path and start time. One that was renamed appears once, under its current path."""
-        return sorted(self._videos, key=lambda video: (video.path, video.segment.start if video.segment else 0))
+        """The videos, sorted by path and start time. A renamed video appears once, under its current path."""
+        return sorted(
+            self.listing.group_all(), key=lambda video: (video.path, video.segment.start if video.segment else 0)
+        )
 
     @property
     def features(self) -> list[str]:
@@ -125,13 +126,13 @@ class OutputIndex:
     @cached_property
     def outputs(self) -> list[SavedOutput]:
         """All outputs in the order of their files, except for the copies under the former names of videos."""
-        return self._in_file_order(output for video in self._videos for output in video.all_outputs)
+        return self._in_file_order(output for video in self.listing.group_all() for output in video.all_outputs)
 
     @cached_property
     def former_outputs(self) -> list[SavedOutput]:
         """The copies under the former names of videos, with the paths that they were saved with."""
         outputs: list[SavedOutput] = []
-        for video in self._videos:
+        for video in self.listing.group_all():
             if not video.former_outputs:
                 continue
             versions = {output.version for output in video.former_outputs}
@@ -187,7 +188,7 @@ class OutputIndex:
     def match_paths(self, paths: Iterable[str]) -> dict[str, list[SavedVideo]]:
         """Return, for each path or ID in a table, the video or its separately extracted time ranges, or [].
 
-        Warns once about paths that share only their end with a video. Raises SettingsError for an ambiguous one.
+        Warns once about paths that share only their end with a video. Raises SettingsError for an ambiguous path.
         """
         videos_by_path: dict[str, list[SavedVideo]] = {}
         foreign: dict[str, str] = {}  # {path of a video: the path in the table that shares only its end}
@@ -248,7 +249,7 @@ class OutputIndex:
         return features.between(start_seconds or 0, end_seconds, rule="midpoint")
 
     def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
-        """Return the outputs of each model that `feature` names, by label. Each video has at most one in a set."""
+        """Return the outputs of each model that `feature` names, by label. A set has at most one output per video."""
         selected = {
             label: feature_set
             for label, feature_set in self._feature_sets.items()
@@ -295,7 +296,7 @@ class OutputIndex:
     @cached_property
     def _folders(self) -> set[str]:
         """All ancestors of the videos."""
-        parents = {os.path.dirname(video.path) for video in self._videos}  # noqa: PTH120  # a Path is slower
+        parents = {os.path.dirname(video.path) for video in self.listing.group_all()}  # noqa: PTH120  # a Path is slower
         return {str(folder) for parent in parents for folder in (Path(parent), *Path(parent).parents)}
 
     def count_unfinished(self, label: str) -> int:
@@ -312,7 +313,10 @@ class OutputIndex:
         return self.listing.get_video(output)
 
     def without_stray_arrays(self, *, of_any_model: bool = False) -> OutputIndex:
-        """Leave out, with a warning, the arrays of unknown videos beside regular outputs of their model, or of any."""
+        """Leave out, with a warning, the arrays without metadata if their model also has regular outputs here.
+
+        With `of_any_model`, they are left out if the folder has any regular output.
+        """
         regular_models = {output.model_label for output in self.listing.outputs if output.entry.names_video}
         kept, strays = [], []
         for output in self.listing.outputs:
@@ -328,7 +332,7 @@ class OutputIndex:
         return OutputIndex(self.root, kept)
 
     def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if some of the videos, by default of all, are gone."""
+        """Log one warning if any of `videos` is missing. By default, all videos are checked."""
         candidates = self.listing.iter_displaced_videos() if videos is None else videos
         paths = {video.path for video in candidates if video.is_missing}
         if paths:
@@ -336,7 +340,7 @@ class OutputIndex:
             log.warning("%s: not found; %s", _describe_paths(paths), advice)
 
     def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if some videos have changed. Given ones are read in full if they were touched."""
+        """Log one warning if some videos have changed. If `videos` is given, touched files are read in full."""
         if videos is None:
             paths = {video.path for video in self.listing.iter_displaced_videos() if video.looks_changed}
         else:
@@ -346,9 +350,10 @@ class OutputIndex:
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
         """Log one warning for each of these models of which some videos have outputs with different settings."""
-        for label in sorted((self.listing.other_settings.keys() & labels) - self._warned_labels):
+        examples = self.listing.find_other_settings()
+        for label in sorted((examples.keys() & labels) - self._warned_labels):
             self._warned_labels.add(label)
-            outputs = self.listing.other_settings[label]
+            outputs = examples[label]
             chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
             message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
             log.warning(message, self.name, label, chosen, other)
@@ -356,7 +361,9 @@ class OutputIndex:
     @cached_property
     def _feature_sets(self) -> dict[str, FeatureSet]:
         by_label: dict[str, list[SavedOutput]] = {}
-        for output in self._in_file_order(output for video in self._videos for output in video.outputs.values()):
+        for output in self._in_file_order(
+            output for video in self.listing.group_all() for output in video.outputs.values()
+        ):
             by_label.setdefault(output.model_label, []).append(output)
         return {label: FeatureSet(self.root, outputs, self.count_unfinished) for label, outputs in by_label.items()}
 
@@ -365,7 +372,7 @@ class OutputIndex:
 
 
 def warn_if_changed(output: SavedOutput) -> None:
-    """Warn if the path of an output's video holds other content now, once: a program may load it in every epoch."""
+    """Warn if an output's video has changed. Warns only once, because a program may load it in every epoch."""
     metadata = output.stored_metadata
     if metadata is not None and get_file_state(metadata.source.path, metadata.source) is FileState.REPLACED:
         _warn_once(CHANGED_WARNING % metadata.source.path)

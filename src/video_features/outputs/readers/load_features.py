@@ -120,19 +120,34 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
     if video is None:
         matching = (output for output in iter_outputs(location) if output.matches(feature))
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
-    for outputs in iter_named_outputs(location, list_likely_output_names(video), feature):
-        match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
-        if any(fits_other_members(location, video, one.path) for one in match.videos):
-            break
-        # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
-        if match.is_exact and not any(saved_video.looks_changed for saved_video in match.videos):
-            found = _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
-            if len(found) == 1 and match.namesake is None and PurePath(video).name == video:
-                namesake = find_namesake(found[0])
-                if namesake is not None:
-                    OutputIndex(location, [*found, namesake]).match(video)  # warns
-            return found
+    found = _find_by_output_name(location, video, feature)
+    if found is not None:
+        return found
     return _select_outputs(location, list_outputs(location), video, feature)
+
+
+def _find_by_output_name(folder: Location, video: str, feature: str | None) -> list[SavedOutput] | None:
+    """Find a video's outputs by their likely file names. Return None if only a full listing can decide."""
+    for outputs in iter_named_outputs(folder, list_likely_output_names(video), feature):
+        match = OutputIndex(folder, [output for output in outputs if output.matches(feature)]).match(video)
+        if any(fits_other_members(folder, video, saved_video.path) for saved_video in match.videos):
+            return None
+        # Other outputs may fit better if the match is inexact, or if another file has taken the video's path.
+        if not match.is_exact or any(saved_video.looks_changed for saved_video in match.videos):
+            continue
+        found = _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
+        if len(found) == 1 and match.namesake is None:
+            _warn_about_nested_namesake(folder, video, found[0])
+        return found
+    return None
+
+
+def _warn_about_nested_namesake(folder: Location, video: str, output: SavedOutput) -> None:
+    """Warn if `video` is a bare file name that also fits an output in a subfolder."""
+    if PurePath(video).name == video:
+        namesake = find_namesake(output)
+        if namesake is not None:
+            OutputIndex(folder, [output, namesake]).match(video)  # logs the warning
 
 
 def _select_outputs(
@@ -143,7 +158,7 @@ def _select_outputs(
         return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
     match = index.match(video)
     if match.is_foreign and len({saved_video.file_key for saved_video in match.videos}) == 1:
-        index.match_paths([video])  # warns
+        index.match_paths([video])  # warns that the video was found in another folder
     videos = []
     for saved_video in match.videos:
         if any(output.matches(feature) for output in saved_video.all_outputs):
@@ -152,7 +167,7 @@ def _select_outputs(
 
 
 def _list_fitting_outputs(videos: Sequence[SavedVideo], name: str | None, feature: str | None) -> list[SavedOutput]:
-    """Of the outputs of one video, those that have the requested name come first, even if it is a former name."""
+    """Return each video's outputs of `feature`. Prefer the outputs called `name`, even if that is a former name."""
     found = []
     for video in videos:
         current = [output for output in video.all_outputs if output.matches(feature)]
@@ -169,14 +184,16 @@ def _parse_video(video: object) -> str:
 
 
 def _suggest_arguments(location: Location, video: str | None, feature: str | None) -> str:
-    """Return the end of a message, which names existing outputs and keeps each argument that matches something."""
-    of_video = [] if video is None or feature is None else _find_outputs(location, video, None)
-    of_feature = [] if feature is None else _find_outputs(location, None, feature)
+    """Return the end of a "not found" message, which suggests similar arguments that do select an output."""
     examples = []
-    if video is not None and of_video:
-        examples.append((display_location(video), _find_closest_selector(feature, of_video)))
-    if feature is not None and of_feature:
-        examples.append((_find_closest_name(video, of_feature), feature))
+    if video is not None and feature is not None:
+        video_outputs = _find_outputs(location, video, None)
+        if video_outputs:
+            examples.append((display_location(video), _find_closest_selector(feature, video_outputs)))
+    if feature is not None:
+        feature_outputs = _find_outputs(location, None, feature)
+        if feature_outputs:
+            examples.append((_find_closest_name(video, feature_outputs), feature))
     if not examples:
         outputs = _find_outputs(location, None, None)
         if not outputs:
@@ -265,8 +282,6 @@ def iter_features(
 
 
 def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Iterator[Features]:
-    first_outputs: dict[tuple[str, str], SavedOutput | None] = {}  # by model; None after its one warning
-    first_match: SavedOutput | None = None
     index = open_index(folder)
     index.warn_about_changed()
     listed = index.listing.outputs
@@ -274,28 +289,41 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
     if listed and not wanted:
         available = ", ".join(sorted({suggest_selector(output.feature, output.model_name) for output in listed}))
         raise OutputError(f"{display_location(folder)}: no outputs of {feature!r}, only of {available}")
-    for output in index.listing.iter_current_outputs(wanted):
-        metadata = output.metadata_json
+    outputs = index.listing.iter_current_outputs(wanted)
+    for output in _warn_about_mixed_outputs(outputs, folder, feature):
+        features = LazyFeatures(partial(_load_as, output, to), output.metadata_json, reads_predictions=True)
+        yield features.with_name(output.name)
+
+
+def _warn_about_mixed_outputs(
+    outputs: Iterator[SavedOutput], folder: Location, feature: str | None
+) -> Iterator[SavedOutput]:
+    """Pass outputs through. Warn once if `feature` matches several models, and once per model with mixed settings."""
+    first_by_model: dict[tuple[str, str], SavedOutput] = {}
+    warned_models = set[tuple[str, str]]()
+    for output in outputs:
         model = output.feature, output.model_name
-        first_match = first_match or output
-        if feature is not None and len(first_outputs) == 1 and model not in first_outputs:
+        is_second_model = len(first_by_model) == 1 and model not in first_by_model
+        if feature is not None and is_second_model:
             message = "%s: %r matches several models, whose embeddings are not comparable; choose one, such as %s"
-            log.warning(message, display_location(folder), feature, _list_selectors(first_match, output))
-        first = first_outputs.setdefault(model, output)
-        if first is None or (first.entry.kind_text and first.entry.kind_text == output.entry.kind_text):
-            differing = []
-        else:
-            differing = _diff_keys(first.metadata_json["settings"], metadata["settings"])
-        if first is not None and differing:
-            first_outputs[model] = None
-            paths = " and ".join(display_location(item.files[0]) for item in (first, output))
-            message = "%s have %s features with different settings (%s); use a separate output folder for each run"
-            log.warning(message, paths, output.feature, ", ".join(differing))
-        yield LazyFeatures(partial(_load_as, output, to), metadata, reads_predictions=True).with_name(output.name)
+            log.warning(message, display_location(folder), feature, _list_selectors(*first_by_model.values(), output))
+        first = first_by_model.setdefault(model, output)
+        if model not in warned_models:
+            differing = _list_differing_settings(first, output)
+            if differing:
+                warned_models.add(model)
+                paths = " and ".join(display_location(item.files[0]) for item in (first, output))
+                message = "%s have %s features with different settings (%s); use a separate output folder for each run"
+                log.warning(message, paths, output.feature, ", ".join(differing))
+        yield output
 
 
-def _diff_keys(first: dict[str, Any], second: dict[str, Any]) -> list[str]:
-    return [key for key in first | second if first.get(key) != second.get(key)]
+def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[str]:
+    if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:  # avoids restoring the metadata
+        return []
+    settings = output.metadata_json["settings"]
+    other_settings = other.metadata_json["settings"]
+    return [name for name in settings | other_settings if settings.get(name) != other_settings.get(name)]
 
 
 def _load_as(output: SavedOutput, to: str) -> Features:

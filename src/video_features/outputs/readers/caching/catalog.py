@@ -1,4 +1,4 @@
-"""The catalog of an output folder: what its unchanged files were found to hold, so that they are not opened again.
+"""The catalog of an output folder: the parsed metadata of its files, so that unchanged files are not opened again.
 
 It is only a cache, in the user's cache folder. Each row is tied to the size and times of its files, as in git's
 index, so deleting or damaging the catalog changes no answer.
@@ -21,11 +21,11 @@ from ....storage.paths.locations import Location, absolute_path, display_locatio
 from .catalog_entry import CatalogEntry
 
 CATALOG_FORMAT = 2
-MIN_LOCAL_OUTPUTS = 200  # fewer are read about as fast as a catalog
+MIN_LOCAL_OUTPUTS = 200  # with fewer outputs, reading the sidecars is about as fast as reading a catalog
 
 
 class ShardHeader(NamedTuple):
-    """A shard whose videos are the entries with the keys from `key` on. See `ShardIndex` for the other fields."""
+    """A shard, whose videos have consecutive catalog keys starting at `key`. See `ShardIndex` for the other fields."""
 
     key: int
     num_videos: int
@@ -64,7 +64,7 @@ class Catalog:
         return open_catalog, (self._root,)
 
     def get_entries(self, keys: Sequence[int]) -> list[CatalogEntry] | None:
-        """Return None unless all of them are known."""
+        """Return the entries with these keys, or None if any entry is missing."""
         entries = list(filter(None, map(self.entries.get, keys)))
         return entries if len(entries) == len(keys) else None
 
@@ -86,7 +86,7 @@ _open_catalogs = weakref.WeakValueDictionary[Path, Catalog]()
 
 
 def open_catalog(root: Location) -> Catalog:
-    """Return the catalog of a folder. All its users in this process share one, for as long as any keeps it."""
+    """Return the catalog of a folder. Callers in one process share the object while any of them holds it."""
     root = absolute_path(root) if isinstance(root, Path) else root
     folder = cache_folder() / "catalogs" / short_hash(f"{CATALOG_FORMAT} {display_location(root)}")
     return _open_catalogs.setdefault(folder, Catalog(root, folder))
@@ -98,7 +98,10 @@ def make_key(text: str) -> int:
 
 
 def hash_file_states(paths: Sequence[str]) -> int | None:
-    """Return a number that changes when one of the files is modified, created or removed, or None if it might not."""
+    """Return a number that changes when one of the files is modified, created or removed.
+
+    Returns None if a file cannot be checked, or is so new that a change might not update its timestamp.
+    """
     states: list[tuple[int, ...]] = []
     newest = None
     for path in paths:

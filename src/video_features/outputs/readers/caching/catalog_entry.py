@@ -1,7 +1,7 @@
 """`CatalogEntry`: the metadata of one output in a compact form, from which `OutputMetadata` is restored on demand.
 
 sidecar, 1.9 kB ─┬─► kind       settings, weights, versions, names of fields and files; shared by a run's outputs
-                 ├─► columns    what is asked about every video: its name, path, size and so on
+                 ├─► columns    values that lookups need for every video: its name, path, size and so on
                  └─► details    the other values, as JSON
 """
 
@@ -52,7 +52,7 @@ def _parse_kind(text: str) -> OutputKind:
 
 
 class CatalogEntry(NamedTuple):
-    """One output. The fields from `path` to `former_paths` are those of its `SourceMetadata`.
+    """One output. The fields from `path` to `former_paths` are copied from its `SourceMetadata`.
 
     Attributes:
         key: Changes whenever the file that holds the metadata does. 0 if the entry is not in a catalog.

@@ -1,4 +1,4 @@
-"""`OutputFolder`: a cached listing of one folder of outputs."""
+"""`OutputFolder`: the names and versions of the files in a single directory, which is listed at most once."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class OutputFolder:
 
     Attributes:
         name: The path relative to the root of `storage`, or "" for the root itself.
-        catalog: With it, only the files that have changed are parsed.
+        catalog: If given, only the files that have changed are parsed.
         only_files: File names to use instead of listing the folder.
         with_unfinished: Also find the sidecars that lack some of their arrays.
         trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
@@ -74,7 +74,7 @@ class OutputFolder:
         _warn_once(self.local_path, str(error))
 
     def restrict_to(self, names: Iterable[str]) -> OutputFolder:
-        """Return a view with those of the named files that exist. Checks each file instead of listing the folder."""
+        """Return a view with only the named files that exist. Checks each file instead of listing the folder."""
         names = list(names)
         sizes = self.storage.map(self.storage.size, map(self.path, names))
         existing = tuple(name for name, size in zip(names, sizes, strict=True) if size is not None)
@@ -93,7 +93,7 @@ class OutputFolder:
     def get_file_version(self, name: str, *, trusts_new_file: bool = True) -> str | None:
         """Return a string that changes when a file is rewritten, or None if the file is missing.
 
-        Without `trusts_new_file`, also None while the file could be replaced without getting another time.
+        Without `trusts_new_file`, also return None for a file so new that a rewrite might not change its timestamp.
         """
         if self.local_path is None:
             stat = self._remote_stats.get(self.path(name))
@@ -145,7 +145,7 @@ _warned_folders = set[str]()
 
 
 def _warn_once(folder: str, problem: str) -> None:
-    """A run lists its folder several times, and a program may do so for each video."""
+    """Warn once per folder, because a run lists its folder several times, and a program may list it per video."""
     level = logging.DEBUG if folder in _warned_folders else logging.WARNING
     _warned_folders.add(folder)
     log.log(level, "%s; skipping the outputs there that cannot be read", problem)

@@ -1,4 +1,4 @@
-"""Reads array files, and assembles those that a sidecar lists into `Features`."""
+"""Reads array files, and assembles the arrays that a sidecar lists into `Features`."""
 
 from __future__ import annotations
 
@@ -57,15 +57,17 @@ def load_array_files(
     def load(key: str) -> Array | Path | DeferredArray:
         name = paths.array(key, format)
         checksum = checksums.get(basename(name))
-        if key in metadata.shapes and format.is_npy and (key in mapped_keys or storage.local_path(name) is None):
-            check = partial(check_not_replaced, storage, paths, metadata)
-            array = get_lazy_array(storage, name, tuple(metadata.shapes[key]), sizes.get(basename(name)), check)
-            if checksum is not None:
-                local_file = array if isinstance(array, Path) else array.fetch()
-                with local_file.open("rb") as file:
-                    _compare_checksum(storage, file, name, checksum)
-            return array
-        return read_array(storage, name, format, checksum)
+        can_map = key in metadata.shapes and format.is_npy
+        should_map = can_map and (key in mapped_keys or storage.local_path(name) is None)
+        if not should_map:
+            return read_array(storage, name, format, checksum)
+        check = partial(check_not_replaced, storage, paths, metadata)
+        array = get_lazy_array(storage, name, tuple(metadata.shapes[key]), sizes.get(basename(name)), check)
+        if checksum is not None:
+            local_file = array if isinstance(array, Path) else array.fetch()
+            with local_file.open("rb") as file:
+                _compare_checksum(storage, file, name, checksum)
+        return array
 
     with _unreplaced(storage, paths, metadata, is_unchanged), translate_read_errors(storage, paths.sidecar):
         arrays: dict[str, Any]
@@ -75,17 +77,21 @@ def load_array_files(
         else:
             arrays = dict(zip(metadata.arrays, storage.map(load, metadata.arrays), strict=True))
         features = _assemble_features(arrays, metadata)
-        if extras.preview and (storage.size(paths.preview) or 0) != metadata.preview_bytes:
-            raise ValueError("the preview is incomplete")
-        preview_checksum = checksums.get(basename(paths.preview))
-        if extras.preview and preview_checksum:
-            with open_stored_file(storage, paths.preview) as file:
-                _compare_checksum(storage, file, paths.preview, preview_checksum)
+        if extras.preview:
+            _check_preview(storage, paths.preview, metadata.preview_bytes, checksums.get(basename(paths.preview)))
         if not extras.predictions:
             return features
         with open_stored_file(storage, paths.predictions) as file:
             _compare_checksum(storage, file, paths.predictions, checksums.get(basename(paths.predictions)))
             return replace(features, predictions=load_predictions(file.read().decode()))
+
+
+def _check_preview(storage: Storage, name: str, expected_bytes: int | None, checksum: str | None) -> None:
+    if (storage.size(name) or 0) != expected_bytes:
+        raise ValueError("the preview is incomplete")
+    if checksum:
+        with open_stored_file(storage, name) as file:
+            _compare_checksum(storage, file, name, checksum)
 
 
 @contextmanager
@@ -103,7 +109,10 @@ def _unreplaced(
 
 
 def check_not_replaced(storage: Storage, paths: OutputPaths, metadata: OutputMetadata) -> None:
-    """Call this after reading arrays. That is enough, because a writer removes the sidecar before it touches them."""
+    """Raise OutputError if the sidecar no longer matches `metadata`.
+
+    One check after reading the arrays is enough, because a writer removes the sidecar before it touches the arrays.
+    """
     with translate_read_errors(storage, paths.sidecar):
         current = OutputMetadata.from_json(json.loads(storage.read(paths.sidecar)))
     if not metadata.describes_same_values(current):
@@ -146,7 +155,7 @@ def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
 
 
 def open_stored_file(storage: Storage, name: str) -> IO[bytes]:
-    """Open a file. A remote one is fetched up front, so that a network error is never mistaken for damage."""
+    """Open a file. A remote file is fetched up front, so that a network error is never mistaken for damage."""
     return storage.open(name) if isinstance(storage.root, Path) else io.BytesIO(storage.read(name))
 
 
@@ -168,7 +177,7 @@ def read_bundle(storage: Storage, name: str, format: BundleFormat, checksum: str
 
 
 def _compare_checksum(storage: Storage, file: IO[bytes], name: str, expected: str | None) -> None:
-    """Raise DamagedError if a file does not match the checksum, if there is one. Rewinds the file."""
+    """Raise DamagedError if a file does not match the `expected` checksum, if given. Rewinds the file."""
     if expected is not None:
         actual = checksum_file(file)
         if actual != expected:

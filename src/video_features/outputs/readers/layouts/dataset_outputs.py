@@ -61,11 +61,15 @@ def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Ite
     `seen_ids` has the `ShardEntry.id` of the unpacked videos that a parent folder has already yielded.
     """
     shards = {name.rpartition(".")[2]: name for name in folder.sorted_files if SHARD_NAME_PATTERN.fullmatch(name)}
-    for name in shards.values():  # one per suffix
+    for name in shards.values():  # one shard per suffix is enough to identify each dataset
         format = find_dataset_format(name)
         if format is not None:
             dataset = ShardedDataset(folder.storage, folder.name, format)
             yield from (DatasetOutput(video.listed, dataset, video.file) for video in dataset.iter_videos())
+    yield from _iter_unpacked_outputs(folder, seen_ids)
+
+
+def _iter_unpacked_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
     for name in folder.sorted_files:
         if name.endswith(UNPACKED_FORMAT.suffix) and not SHARD_NAME_PATTERN.fullmatch(name):
             try:

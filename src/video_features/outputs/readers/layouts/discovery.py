@@ -59,7 +59,7 @@ def list_outputs(
         subfolders: Look only into these subfolders.
         with_unfinished: Also return the outputs that have lost some of their arrays.
         trusts_folders: Do not list a folder whose own modification time is unchanged. That misses the files that were
-            edited in place, and the reference tool's outputs, so it suits only leads that are checked before their use.
+            edited in place, and the reference tool's outputs, so the caller must verify the outputs that it uses.
         limit: Stop after this many outputs.
 
     Raises:
@@ -139,11 +139,12 @@ def _walk_outputs(
             if at_default_path := _find_at_default_path(folder, video):
                 yield from at_default_path
                 return
-    # Taken before the folder is listed, so that it is outdated if a file appears meanwhile.
-    version = None if folder.catalog is None or folder.local_path is None else hash_file_states([folder.local_path])
-    if folder.trusts_folders and (recalled := _recall_listing(folder, version)):
-        yield from recalled[0]
-        yield from _walk_subfolders(recalled[1], seen_ids)
+    version = _get_folder_version(folder)  # before the listing, so that a file that appears meanwhile outdates it
+    recalled = _recall_listing(folder, version) if folder.trusts_folders else None
+    if recalled is not None:
+        recalled_outputs, subfolders = recalled
+        yield from recalled_outputs
+        yield from _walk_subfolders(subfolders, seen_ids)
         return
     has_datasets = any(map(str.endswith, folder.files, repeat(DATASET_SUFFIXES)))
     if has_datasets:
@@ -152,13 +153,25 @@ def _walk_outputs(
         stems = tuple(map(posixpath.basename, videos))
         yield from (output for output in outputs if not videos or output.entry.stem.startswith(stems))
     if videos:
-        # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
-        prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
-        names = tuple(name for name in folder.files if name.startswith(prefixes))
-        yield from _iter_array_outputs(OutputFolder(folder.storage, folder.name, only_files=names))
+        yield from _iter_array_outputs(_restrict_to_videos(folder, videos))
     else:
         yield from _iter_array_outputs(folder, None if has_datasets else version)
     yield from _walk_subfolders(folder.list_subfolders(), seen_ids, videos, try_default_path=try_default_path)
+
+
+def _get_folder_version(folder: OutputFolder) -> int | None:
+    """Return a number that changes when a file is added or removed, or None if the listing cannot be cached."""
+    if folder.catalog is None or folder.local_path is None:
+        return None
+    return hash_file_states([folder.local_path])
+
+
+def _restrict_to_videos(folder: OutputFolder, videos: Sequence[str]) -> OutputFolder:
+    """Return a view of a folder with only the files that may belong to these output names."""
+    # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
+    prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
+    names = tuple(name for name in folder.files if name.startswith(prefixes))
+    return OutputFolder(folder.storage, folder.name, only_files=names)
 
 
 def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[SavedOutput], list[OutputFolder]] | None:
@@ -171,9 +184,8 @@ def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[Sav
     format = list_formats_by_preference(listing.suffix)[0]
     if entries is None:
         return None
-    return [SidecarOutput(entry, folder, format) for entry in entries], list(
-        map(folder.get_subfolder, listing.subfolders)
-    )
+    subfolders = [folder.get_subfolder(name) for name in listing.subfolders]
+    return [SidecarOutput(entry, folder, format) for entry in entries], subfolders
 
 
 def _remember_listing(folder: OutputFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
@@ -205,7 +217,7 @@ def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Ite
     """Yield the outputs in a folder that have files per video, with or without a sidecar.
 
     Args:
-        version: Of the folder. With it, the catalog remembers the listing.
+        version: The folder's version. If given, the listing is stored in the catalog.
     """
     formats = list_formats_by_preference()
     sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
@@ -216,25 +228,36 @@ def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Ite
             entry = respell_like_arrays(folder, entry)
             format = find_array_format(folder, entry, formats)
         entries.append(entry)
-        output = SidecarOutput(entry, folder, format or formats[0])
         if format is not None:
+            output = SidecarOutput(entry, folder, format)
             finished.append(output)
-        if format is not None or folder.with_unfinished:
             yield output
-    if version is not None and len(entries) == len(sidecars):  # one that is unreadable may not stay so
+        elif folder.with_unfinished:
+            yield SidecarOutput(entry, folder, formats[0])
+    if version is not None and len(entries) == len(sidecars):  # an unreadable sidecar may become readable later
         _remember_listing(folder, version, finished)
-    num_known_arrays = sum(
-        1 if isinstance(output.format, BundleFormat) else len(output.entry.kind.arrays) for output in finished
-    )
-    if len(folder.files) == len(sidecars) + num_known_arrays:
-        return
-    suffixes = tuple(format.suffix for format in formats)
+    num_known_arrays = sum(map(_count_array_files, finished))
+    has_other_files = len(folder.files) != len(sidecars) + num_known_arrays
+    if has_other_files:
+        yield from _iter_outputs_without_sidecar(folder, entries, num_known_arrays)
+
+
+def _count_array_files(output: SidecarOutput) -> int:
+    return 1 if isinstance(output.format, BundleFormat) else len(output.entry.kind.arrays)
+
+
+def _iter_outputs_without_sidecar(
+    folder: OutputFolder, sidecar_entries: list[CatalogEntry], num_known_arrays: int
+) -> Iterator[SavedOutput]:
+    """Yield the reference tool's outputs among the array files that no sidecar accounts for."""
+    suffixes = _list_array_suffixes()
     arrays = [name for name in folder.files if name.endswith(suffixes)]
-    if len(arrays) != num_known_arrays:
-        others = set(arrays)
-        for entry in entries:  # also copies in other formats, and unfinished outputs
-            others -= list_possible_files(entry)
-        yield from iter_reference_outputs(folder, sorted(others))
+    if len(arrays) == num_known_arrays:
+        return
+    unclaimed = set(arrays)
+    for entry in sidecar_entries:
+        unclaimed -= list_possible_files(entry)  # includes copies in other formats, and unfinished outputs
+    yield from iter_reference_outputs(folder, sorted(unclaimed))
 
 
 def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]:
@@ -245,7 +268,7 @@ def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]
         entry = read_sidecar(parent, name)
         if entry is None:
             continue
-        if _may_have_dataset(folder):  # which may have the video, too
+        if _may_have_dataset(folder):  # the dataset may have the video too, so the folder must be listed
             return []
         files = _list_declared_files(parent, entry) or parent.restrict_to(list_possible_files(entry)).files
         view = OutputFolder(folder.storage, parent.name, only_files=(name, *files))
@@ -264,7 +287,7 @@ def _may_have_dataset(folder: OutputFolder) -> bool:
 def _list_declared_files(folder: OutputFolder, entry: CatalogEntry) -> list[str]:
     """In object storage, return the arrays that a sidecar lists, if the first exists. That spares many requests."""
     names = list(entry.to_metadata().bytes or ())
-    has_only_arrays = len(names) == len(entry.kind.arrays) > 0
+    has_only_arrays = bool(names) and len(names) == len(entry.kind.arrays)
     if folder.local_path is None and has_only_arrays and folder.storage.size(folder.path(names[0])) is not None:
         return names
     return []

@@ -75,8 +75,9 @@ class ReferenceOutput(SavedOutput):
             name = self.folder.path(self.names[key])
             if isinstance(self.format, BundleFormat):
                 return read_bundle(storage, name, self.format)[key]
-            is_mapped = self.format.is_npy and key not in TIMING_KEYS
-            return get_lazy_array(storage, name) if is_mapped else read_array(storage, name, self.format)
+            if self.format.is_npy and key not in TIMING_KEYS:
+                return get_lazy_array(storage, name)
+            return read_array(storage, name, self.format)
 
         values = LazyArrays({key: read(key) for key in self.names if key not in TIMING_KEYS})
         shapes = {key: values.shape(key) for key in values}
@@ -113,7 +114,9 @@ def find_bare_arrays(
         names = {key: video_paths.array(key, format) for key in keys}
         return {key: posixpath.basename(name) for key, name in names.items() if storage.size(name) is not None}
 
-    keys = I3D_KEYS if provenance.feature == "i3d" else tuple(provenance.weights) or (provenance.feature,)
+    keys = tuple(provenance.weights) or (provenance.feature,)
+    if provenance.feature == "i3d":
+        keys = I3D_KEYS
     values = find_files(keys)
     if not values:
         return None
@@ -150,29 +153,39 @@ def iter_reference_outputs(
     files next to it, or if it is the file `include`.
     """
     for format in list_array_formats():
-        if isinstance(format, BundleFormat):  # without a sidecar, it is unfinished, or a checkpoint
+        if isinstance(format, BundleFormat):  # a bundle without a sidecar is unfinished, or is a checkpoint
             continue
-        videos: dict[str, dict[str, str]] = {}  # {stem: {key: file name}}
-        for name in names:
-            if name.endswith(format.suffix) and not name.startswith("."):
-                stem, key = _split_stem_and_key(name.removesuffix(format.suffix))
-                videos.setdefault(stem, {})[key] = name
-        _reassign_times(videos)
-        for stem, files in sorted(videos.items()):
+        for stem, files in sorted(_group_by_stem(names, format).items()):
             if not files.keys().isdisjoint(NATIVE_ONLY_KEYS):
                 continue
             timing = {key: files[key] for key in TIMING_KEYS if key in files}
-            features: dict[str, dict[str, str]] = {}
-            for key in sorted(files.keys() - timing.keys(), reverse=True):  # rgb before flow, as in I3D's metadata
-                feature = "i3d" if key in I3D_KEYS else key
-                features.setdefault(feature, {})[key] = files[key]
-            for feature, values in features.items():
+            for feature, values in _group_by_feature(files).items():
                 if timing or feature in folder.parts[-2:] or include in values.values():
                     yield ReferenceOutput(folder, stem, feature, format, values | timing)
 
 
+def _group_by_stem(names: Collection[str], format: Format) -> dict[str, dict[str, str]]:
+    """Return `{video stem: {array key: file name}}` for the files in one format."""
+    videos: dict[str, dict[str, str]] = {}
+    for name in names:
+        if name.endswith(format.suffix) and not name.startswith("."):
+            stem, key = _split_stem_and_key(name.removesuffix(format.suffix))
+            videos.setdefault(stem, {})[key] = name
+    _reassign_times(videos)
+    return videos
+
+
+def _group_by_feature(files: dict[str, str]) -> dict[str, dict[str, str]]:
+    """Return `{feature: {array key: file name}}` for the files of one video, without its timing files."""
+    features: dict[str, dict[str, str]] = {}
+    for key in sorted(files.keys() - TIMING_KEYS, reverse=True):  # rgb before flow, as in I3D's metadata
+        feature = "i3d" if key in I3D_KEYS else key
+        features.setdefault(feature, {})[key] = files[key]
+    return features
+
+
 def _reassign_times(videos: dict[str, dict[str, str]]) -> None:
-    """Treat `v_end_timestamps_ms.npy` as the start times of the video `v_end`, if that exists and has none."""
+    """Treat `v_end_timestamps_ms.npy` as the start times of the video `v_end`, if that video has no other times."""
     for stem, files in videos.items():
         other = videos.get(f"{stem}_end", {})
         if "end_timestamps_ms" in files and other and not other.keys() & {*NATIVE_ONLY_KEYS, "timestamps_ms"}:

@@ -50,7 +50,7 @@ class SidecarOutput(CatalogedOutput):
         names = [self.entry.stem + ending for ending in endings]
         if not self.entry.key:
             names.append(self.sidecar_name)
-        key = self.entry.key or make_key(self.entry.details)  # which has the checksums
+        key = self.entry.key or make_key(self.entry.details)  # the details include the checksums
         return f"{key} {self.folder.get_version(names)}"
 
     @property
@@ -95,7 +95,7 @@ class SidecarOutput(CatalogedOutput):
         return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format)])
 
     def _has_same_sidecar(self) -> bool:
-        """Return True if one `stat` shows that the entry is still that of the sidecar."""
+        """Return True if one `stat` shows that the sidecar has not changed since it was cataloged."""
         if not self.entry.key or self.folder.local_path is None:  # versions in object storage are from the listing
             return False
         return self.folder.get_catalog_key(self.sidecar_name) == self.entry.key
@@ -125,7 +125,7 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
 
 
 def iter_sidecars(folder: OutputFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
-    """Yield the entries of those files that are readable sidecars."""
+    """Yield a catalog entry for each of the named files that is a readable sidecar."""
     return filter(None, folder.storage.map(partial(_read_if_permitted, folder), names))
 
 
@@ -169,7 +169,7 @@ def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | 
 
 
 def respell_like_arrays(folder: OutputFolder, entry: CatalogEntry) -> CatalogEntry:
-    """Where letter case is ignored, `A_clip.json` may have been written for `a_clip.npy`. Read it as `a_clip.json`."""
+    """Read `A_clip.json` as `a_clip.json` if its array is `a_clip.npy`, as on a case-insensitive file system."""
     for key, format in product(entry.kind.arrays[:1], list_array_formats()):
         (ending,) = list_array_endings([key], entry.kind.provenance.feature, format)
         array = folder.files_by_folded_name.get(fold_name(entry.stem + ending))
@@ -192,7 +192,9 @@ def list_formats_by_preference(preferred_suffix: str = "") -> list[Format]:
 def find_array_format(folder: OutputFolder, entry: CatalogEntry, formats: Sequence[Format]) -> Format | None:
     """Return the first format in which all arrays of a sidecar exist."""
     stem, keys, files = entry.stem, entry.kind.arrays, folder.files
-    for format in formats if keys else ():
+    if not keys:
+        return None
+    for format in formats:
         for ending in list_array_endings(keys, entry.kind.provenance.feature, format):
             if stem + ending not in files:
                 break

@@ -1,4 +1,4 @@
-"""The videos that the runs in an output folder were given, as far as they still count, and what is saved of each."""
+"""Lists the input videos of an output folder's logged runs, each with the outputs that were saved for it."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class ExpectedVideo(NamedTuple):
         saved_video: The video in the output folder, which may have moved since.
         outputs: Its outputs of the run's model, in any format and with any settings.
         is_listed: False if only its outputs suggest that the run was given the video.
-        is_settled: Whether `iter_videos` was told that its output is finished. `saved_video` is then None.
+        is_settled: Whether the `is_finished` of `iter_videos` accepted its output. `saved_video` is then None.
     """
 
     video: Video
@@ -75,37 +75,43 @@ class RunGroup:
     def iter_videos(
         self, index: VideoIndex, is_finished: Callable[[SavedOutput, RunMetadata], bool] | None = None
     ) -> Iterator[ExpectedVideo]:
-        """Yield each video once, however often it has moved. A streamed list gives those with an outcome.
+        """Yield each input video once, however often it has moved.
 
         Args:
-            is_finished: Is asked about the outputs that have a video's path. With True, the video is not located.
+            is_finished: Called with the outputs that were saved under a video's path. If it returns True, the video is
+                yielded as settled, without the cost of locating its file.
         """
-        seen = set[Hashable]()
-        seen_outputs = defaultdict[str | None, set[int]](set)  # their keys, by the video's ID
-        spellings: dict[str, str] = {}  # the latest of each folded path; an earlier one may open the same file
+        located = set[Hashable]()
+        yielded_keys = defaultdict[str | None, set[int]](set)  # the catalog keys of yielded outputs, by video ID
+        latest_spellings: dict[str, str] = {}  # by case-folded path; an older spelling may open the same file
+        for video, run, addresses in self._iter_distinct_inputs():
+            path = video.path
+            latest_spelling = latest_spellings.setdefault(fold_name(path), path)
+            expected = None
+            if is_finished is not None and path == latest_spelling:
+                expected = _find_finished_in_place(video, run, index, addresses, is_finished)
+            if expected is None:
+                expected = self._locate(video, run, index, located)
+            if expected is None:
+                continue
+            keys = [output.entry.key for output in expected.outputs if output.entry.key]
+            if yielded_keys[video.id].isdisjoint(keys):  # a moved video is listed under both of its paths
+                yielded_keys[video.id].update(keys)
+                yield expected
+
+    def _iter_distinct_inputs(self) -> Iterator[tuple[Video, RunMetadata, LocalAddresses]]:
+        """Yield each input once, with its latest run. For a streamed list, only inputs with an outcome are known."""
+        seen = set[Video]()
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
             addresses = LocalAddresses(run.folders)
             for video in self._follow_archives(videos, run):
-                if video in seen:
-                    continue
-                seen.add(video)
-                path = video.path
-                is_respelled = spellings.setdefault(fold_name(path), path) != path
-                finished = None
-                if is_finished is not None and not is_respelled:
-                    finished = _find_at_path(video, run, index, addresses, is_finished)
-                expected = ExpectedVideo(video, run, None, [finished], is_settled=True) if finished else None
-                expected = expected or self._locate(video, run, index, seen)
-                if expected is None:
-                    continue
-                keys = [output.entry.key for output in expected.outputs if output.entry.key]
-                if seen_outputs[video.id].isdisjoint(keys):
-                    seen_outputs[video.id].update(keys)
-                    yield expected
+                if video not in seen:
+                    seen.add(video)
+                    yield video, run, addresses
 
     def _follow_archives(self, videos: Iterable[Video], run: RunMetadata) -> Iterator[Video]:
-        """A run lists an archive itself if it is damaged, or has not been read yet. Add the members that are logged."""
+        """Expand archives into their logged members. A run lists an archive itself if it is damaged or still unread."""
         for video in videos:
             if not is_archive(video.shown):
                 yield video
@@ -115,7 +121,10 @@ class RunGroup:
                 yield video
 
     def _is_expanded(self, archive: Video, run: RunMetadata) -> bool:
-        """Return whether other entries have taken an archive's place. Its failure lasts until a later run."""
+        """Return whether another run has read an archive, so that the archive itself no longer counts as an input.
+
+        If the archive has failed, only a run after `run` can clear that failure.
+        """
         has_outcome = self.get_latest_outcome(archive) is not None
         is_later = True
         for other, (paths, holders) in zip(self.runs, self._listed_paths, strict=True):
@@ -124,7 +133,7 @@ class RunGroup:
                 continue
             if archive.path in holders and (is_later or not has_outcome):
                 return True
-            if is_later and not has_outcome and _has_scanned(other, archive):  # it has no videos
+            if is_later and not has_outcome and _has_scanned(other, archive):  # the archive has no videos
                 return True
         return False
 
@@ -144,17 +153,14 @@ class RunGroup:
         return members
 
     def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
-        """Return None for a video that no longer counts, or that is among those `seen`, to which it is added."""
-        saved_video = index.get_by_path(video.path, video.segment, video.id)
-        if saved_video is None and run.folders and not is_remote(video.path):
-            address = local_address(to_local_path(video.path), run.folders)
-            saved_video = index.get_by_path(address, video.segment, video.id)
+        """Find a video's outputs, and add it to `seen`. Return None if it was seen before or no longer counts."""
+        saved_video = _find_saved_video(video, run, index)
         if saved_video is None:
             return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
         if (saved_video, video.id) in seen:
             return None
         seen.add((saved_video, video.id))
-        outputs = [output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label]
+        outputs = self._list_model_outputs(saved_video)
         if video.id is not None:
             outputs = [output for output in outputs if output.entry.stem == video.id]
         if not outputs and saved_video.path != video.path and self._is_obsolete(video, run, index):
@@ -172,14 +178,15 @@ class RunGroup:
         seen = set(names)
         unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in seen]
         for saved_video in index.listing.list_videos(unseen):
-            outputs = [
-                output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label
-            ]
+            outputs = self._list_model_outputs(saved_video)
             if outputs and seen.isdisjoint(output.name for output in outputs):
                 times = segment_as_json(saved_video.segment) or {}
                 start, end = times.get("start_seconds"), times.get("end_seconds")
                 video = Video(saved_video.path, start, end, outputs[0].name.rpartition("/")[2])
                 yield ExpectedVideo(video, run, saved_video, outputs, is_listed=False)
+
+    def _list_model_outputs(self, video: SavedVideo) -> list[SavedOutput]:
+        return [output for output in video.all_outputs if output.model_label == self.provenance.model_label]
 
     def is_total_known(self, num_videos: int) -> bool:
         """Return False if a streamed list was not read to its end, and no later run had all `num_videos` videos."""
@@ -206,14 +213,23 @@ class RunGroup:
         return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
 
 
-def _find_at_path(
+def _find_saved_video(video: Video, run: RunMetadata, index: VideoIndex) -> SavedVideo | None:
+    """Look up an input by its logged path, and then by the form of that path that metadata stores."""
+    saved_video = index.get_by_path(video.path, video.segment, video.id)
+    if saved_video is None and run.folders and not is_remote(video.path):
+        address = local_address(to_local_path(video.path), run.folders)
+        return index.get_by_path(address, video.segment, video.id)
+    return saved_video
+
+
+def _find_finished_in_place(
     video: Video,
     run: RunMetadata,
     index: VideoIndex,
     addresses: LocalAddresses,
     is_finished: Callable[[SavedOutput, RunMetadata], bool],
-) -> SavedOutput | None:
-    """Return a finished output that has recorded a video's path, time range and ID."""
+) -> ExpectedVideo | None:
+    """Return the video as settled if a finished output was saved under its path, time range and ID."""
     lookup = index.listing.lookup
     positions = lookup.find_recorded_path(video.path)
     if not positions and not URL_PREFIX.match(video.path):
@@ -224,7 +240,7 @@ def _find_at_path(
         entry = output.entry
         is_match = entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem)
         if is_match and is_finished(output, run):
-            return output
+            return ExpectedVideo(video, run, None, [output], is_settled=True)
     return None
 
 
@@ -252,7 +268,7 @@ def list_run_groups(run_log: RunLog) -> list[RunGroup]:
 
 
 def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:
-    """Return the latest name other than its feature that a run was given for each model, by `model_label`."""
+    """Return, by `model_label`, the name by which the user last requested a model, unless that was its feature."""
     names: dict[str, str] = {}
     for group in groups:
         for run in group.runs:

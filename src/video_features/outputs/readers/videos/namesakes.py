@@ -3,7 +3,7 @@
     clip/ViT-B_32/a_clip.json         run1/a.mp4, which came first
     clip/ViT-B_32/run2/a_clip.json    run2/a.mp4, its namesake
 
-The answer may be incomplete where a complete one would slow down every load.
+Some namesakes are missed, because an exhaustive search would slow down every load.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from .video_names import is_sample_key
 log = logging.getLogger(__name__)
 
 LEAF_FOLDER_LINKS = 2  # its name and `.`; file systems that do not count subfolders report 1
-LARGE_FOLDER_FILES = 1000  # a folder with more is searched once per process
+LARGE_FOLDER_FILES = 1000  # a folder with more files is searched once per process
 MAX_RELISTED_VIDEOS = 50
 
 _large_folders: dict[Path, dict[str, str]] = {}
@@ -66,15 +66,16 @@ def _find_nested_sidecars(folder: Path) -> dict[str, str]:
 
 
 def fits_other_members(root: Location, name: str, path: str) -> bool:
-    """Return whether a name of the member at `path` also fits others that `find_namesake` would miss.
+    """Return whether a name for the archive member at `path` also fits members that `find_namesake` would miss.
 
-    Those are further views of a WebDataset sample, and `clips/a` in another archive. A large folder is listed once.
+    Examples are other views of the same WebDataset sample, and `clips/a` in another archive. A large output folder is
+    listed only once per process.
     """
     is_plain_name = "/" not in name and "." not in Path(path).stem
     names = _list_member_names(path)
     if not isinstance(root, Path) or is_plain_name or not names:
         return False
-    if is_sample_key(name, path):  # with -r, it may start with the archive's folders
+    if is_sample_key(name, path):  # with -r, the name may start with the archive's folders
         name = min(names, key=len)
     if name not in names:
         return False
@@ -88,7 +89,7 @@ def fits_other_members(root: Location, name: str, path: str) -> bool:
 
 
 def _list_member_names(path: str) -> set[str]:
-    """Return `clips/a.left.mp4`, `clips/a.left` and `clips/a` for such a member, and nothing for a plain file."""
+    """Return the names of an archive member: `clips/a.left.mp4`, `clips/a.left` and `clips/a`. Empty for a file."""
     member = split_member_path(path)
     if member is None:
         return set()

@@ -1,23 +1,40 @@
-"""`OutputListing`: the outputs of a folder, which are grouped into videos only as far as a question needs it."""
+"""`OutputListing`: all outputs below an output folder, which are grouped into videos only when they are looked up.
+
+Grouping parses metadata and checks the videos' files, so a lookup first narrows the outputs down with `EntryLookup`.
+Two outputs can belong to one video only if a chain of equal stems connects them:
+
+    output       video                                stems
+    clip/a       /old/a.mp4                           a         ─┐
+    shots/trip   /new/trip.mp4, formerly /old/a.mp4   trip, a   ─┴─ related, so they are grouped together
+    clip/b       /old/b.mp4                           b             not grouped by a lookup of `a`
+"""
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import TypeVar
 
+from ....media.identification.identity import get_stem
 from ....storage import open_storage
-from ....storage.paths.locations import Location
+from ....storage.file_versions import is_unchanged_at
+from ....storage.paths.locations import Location, display_location, is_absolute_anywhere
+from ....storage.paths.member_paths import get_sample_path
+from ....storage.paths.spellings import fold_name
 from ...legacy_fingerprints import LegacyFingerprints
-from ...provenance import Provenance
+from ...provenance import Provenance, SourceMetadata
 from ..base import SavedOutput
-from .output_lookup import OutputLookup
+from ..caching.catalog_entry import CatalogEntry
 from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_by_video
 
-BATCH_OUTPUTS = 500  # grouped at once by a pass over the folder, which then drops their videos
-MAX_RELATED = 1000  # if one question concerns more outputs, as with `1/video.mp4`, `2/video.mp4`, all are grouped
-MAX_BATCH_RELATED = 20 * BATCH_OUTPUTS  # likewise
+Key = TypeVar("Key")
+
+BATCH_OUTPUTS = 500  # a pass over the whole folder groups this many outputs at a time, to bound memory
+# If a lookup or a batch has more related outputs, as with `1/video.mp4`, `2/video.mp4`, the whole folder is grouped.
+MAX_RELATED = 1000
+MAX_BATCH_RELATED = 20 * BATCH_OUTPUTS
 
 
 @dataclass
@@ -30,9 +47,10 @@ class _Groups:
 
 
 class OutputListing:
-    """Outputs are addressed by their position in `outputs`, which have the paths that they were saved with.
+    """Groups outputs into videos on demand. An output is addressed by its position in `outputs`.
 
     Attributes:
+        outputs: The outputs as they were saved, so the path of a moved video is outdated.
         is_complete: Whether all outputs have been grouped.
     """
 
@@ -40,26 +58,31 @@ class OutputListing:
         self.outputs = outputs
         self.is_complete = False
         self._fingerprints = LegacyFingerprints(open_storage(root))
-        self.lookup = OutputLookup([output.entry for output in outputs], self._fingerprints)
+        self.lookup = EntryLookup([output.entry for output in outputs], self._fingerprints)
         self._kept = _Groups()
+        self._all_videos: list[SavedVideo] = []
+        self._unchosen: set[int] | None = None
+        self._other_settings: dict[str, tuple[SavedOutput, SavedOutput]] | None = None
 
-    @cached_property
-    def all_videos(self) -> list[SavedVideo]:
-        positions = range(len(self.outputs))
-        self._keep(positions)
-        self.is_complete = True
-        return list(dict.fromkeys(self._kept.videos[position] for position in positions))
+    def group_all(self) -> list[SavedVideo]:
+        """Group all outputs, unless that has been done, and return all videos."""
+        if not self.is_complete:
+            positions = range(len(self.outputs))
+            self._group_and_keep(positions)
+            self._all_videos = list(dict.fromkeys(self._kept.videos[position] for position in positions))
+            self.is_complete = True
+        return self._all_videos
 
     def list_videos(self, positions: Iterable[int]) -> list[SavedVideo]:
-        """Return the videos of some outputs, and the related ones. Each video is always the same object."""
+        """Return the videos of these outputs and of related outputs. A video is the same object in every call."""
         related = sorted(positions) if self.is_complete else self.lookup.with_related(positions)
         if len(related) > MAX_RELATED:
-            _ = self.all_videos
-        self._keep(related)
+            self.group_all()
+        self._group_and_keep(related)
         return list(dict.fromkeys(self._kept.videos[position] for position in related))
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
-        """Return the video of an output of `all_videos` or `list_videos`."""
+        """Return the video of an output that came from `group_all` or `list_videos`."""
         return self._kept.videos[self._kept.positions[output]]
 
     def get_position(self, output: SavedOutput) -> int:
@@ -75,25 +98,35 @@ class OutputListing:
         """Yield the videos that may have been moved, changed or deleted, some of them more than once."""
         return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
 
-    @cached_property
-    def unchosen(self) -> set[int]:
-        """The outputs that are not among `SavedVideo.outputs`, because their video has another one of their model."""
-        return {
-            position
-            for position, groups in self._iter_grouped(self.lookup.list_contested())
-            if position not in map(groups.positions.get, groups.videos[position].outputs.values())
-        }
+    def find_unchosen(self) -> set[int]:
+        """Return the positions of the outputs that lost to another output of the same video and model."""
+        if self._unchosen is None:
+            unchosen = set()
+            for position, groups in self._iter_grouped(self.lookup.list_contested()):
+                chosen_outputs = groups.videos[position].outputs.values()
+                if position not in map(groups.positions.get, chosen_outputs):
+                    unchosen.add(position)
+            self._unchosen = unchosen
+        return self._unchosen
 
-    @cached_property
-    def other_settings(self) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-        """For each model of which a video has outputs with different settings, the chosen one and another."""
-        labels = {(provenance.model_label, describe_settings(provenance)) for provenance, _ in self._provenances}
-        if len(labels) == len(dict(labels)):
-            return {}
-        examples = {}
-        for _, groups in self._iter_grouped(self.lookup.list_contested()):
-            examples.update(groups.other_settings)
-        return examples
+    def find_other_settings(self) -> dict[str, tuple[SavedOutput, SavedOutput]]:
+        """Find the models with which one video was extracted under different settings.
+
+        Returns:
+            By model label, an example of a chosen output and of an output that was left out.
+        """
+        if self._other_settings is None:
+            examples = {}
+            if self._has_model_with_several_settings():
+                for _, groups in self._iter_grouped(self.lookup.list_contested()):
+                    examples.update(groups.other_settings)
+            self._other_settings = examples
+        return self._other_settings
+
+    def _has_model_with_several_settings(self) -> bool:
+        variants = {(provenance.model_label, describe_settings(provenance)) for provenance, _ in self._provenances}
+        models = {label for label, _ in variants}
+        return len(variants) > len(models)
 
     @cached_property
     def _displaced(self) -> list[int]:
@@ -103,17 +136,23 @@ class OutputListing:
         """Yield each position with groups that have its video. Memory is bounded by a batch."""
         for start in range(0, len(positions), BATCH_OUTPUTS):
             batch = positions[start : start + BATCH_OUTPUTS]
-            related = [] if self.is_complete else self.lookup.with_related(batch)
-            if len(related) > MAX_BATCH_RELATED:
-                _ = self.all_videos
-            groups = self._kept
-            if not self.is_complete:
-                groups = _Groups()
-                self._add(groups, {self.outputs[position].copy(): position for position in related})
+            groups = self._group_batch(batch)
             for position in batch:
                 yield position, groups
 
-    def _keep(self, related: Iterable[int]) -> None:
+    def _group_batch(self, batch: Sequence[int]) -> _Groups:
+        """Group a batch's outputs by video. If that touches too many outputs, group the whole folder once."""
+        if self.is_complete:
+            return self._kept
+        related = self.lookup.with_related(batch)
+        if len(related) > MAX_BATCH_RELATED:
+            self.group_all()
+            return self._kept
+        groups = _Groups()  # temporary, to bound memory
+        self._add(groups, {self.outputs[position].copy(): position for position in related})
+        return groups
+
+    def _group_and_keep(self, related: Iterable[int]) -> None:
         new = {self.outputs[position]: position for position in related if position not in self._kept.videos}
         if new:
             self._add(self._kept, new)
@@ -126,7 +165,8 @@ class OutputListing:
         for video in videos:
             for output in (*video.all_outputs, *video.former_outputs):
                 by_position[positions[output]] = video
-        groups.videos.update(by_position)  # at once: other threads take a position in it to be done, with its relatives
+        # A single update: another thread that finds a position here assumes that its related outputs are grouped too.
+        groups.videos.update(by_position)
 
     def _get_rank(self, provenance: Provenance) -> int:
         """The most common settings come first."""
@@ -146,3 +186,112 @@ class OutputListing:
         counts = Counter(entry.kind_text for entry in entries)
         examples = {entry.kind_text: entry for entry in entries}
         return [(examples[text].kind.provenance, count) for text, count in counts.items()]
+
+
+class EntryLookup:
+    """Finds the positions of outputs from their catalog entries alone. Each lookup table is built on first use."""
+
+    def __init__(self, entries: Sequence[CatalogEntry], fingerprints: LegacyFingerprints) -> None:
+        self._entries = entries
+        self._fingerprints = fingerprints
+
+    def find_names(self, names: Iterable[str]) -> list[int]:
+        """Return the outputs that paths or output names may mean, judging by their last part."""
+        last_parts = map(_get_last_part, names)
+        stems = {stem for part in last_parts for stem in (part, get_stem(part))}
+        return [position for stem in stems for position in self._by_stem.get(stem, ())]
+
+    def find_sample(self, sample_digest: str | None) -> Sequence[int]:
+        return self._by_sample.get(sample_digest, ()) if sample_digest else ()
+
+    def find_size_and_time(self, size_bytes: int | None, modified_ns: int | None) -> Sequence[int]:
+        return self._by_size_and_time.get((size_bytes, modified_ns), ())
+
+    def find_recorded_path(self, path: str) -> Sequence[int]:
+        return self._by_path.get(path, ())
+
+    def with_related(self, positions: Iterable[int]) -> list[int]:
+        """Return these outputs and all that may belong to the same videos, in order."""
+        found = set(positions)
+        seen_stems = set[str]()
+        pending = list(found)
+        while pending:
+            for stem in _list_stems(self._entries[pending.pop()]) - seen_stems:
+                seen_stems.add(stem)
+                pending += (position for position in self._by_stem[stem] if position not in found)
+                found.update(self._by_stem[stem])
+        return sorted(found)
+
+    def list_contested(self) -> list[int]:
+        """Return the outputs whose video may have another output of the same model. Only these need a choice."""
+        contested = set[int]()
+        for positions in self._by_stem.values():
+            if len(positions) > 1:
+                entries = [self._entries[position] for position in positions]
+                models_and_segments = {
+                    (entry.kind.provenance.model_label if entry.kind_text else "", entry.segment_key)
+                    for entry in entries
+                }
+                has_repeated_model = len(models_and_segments) < len(entries)
+                if has_repeated_model or len({entry.path for entry in entries}) > 1:
+                    contested.update(positions)
+        return self.with_related(contested)
+
+    def list_displaced(self) -> list[int]:
+        """Return the outputs of local videos whose recorded path does not have the recorded size and time now."""
+        return [
+            position
+            for position, entry in enumerate(self._entries)
+            if is_absolute_anywhere(entry.path) and not is_unchanged_at(entry.path, entry)
+        ]
+
+    @cached_property
+    def _by_stem(self) -> dict[str, list[int]]:
+        by_stem = defaultdict[str, list[int]](list)
+        for position, entry in enumerate(self._entries):
+            for stem in _list_stems(entry):
+                by_stem[stem].append(position)
+        return by_stem
+
+    @cached_property
+    def _by_sample(self) -> dict[str | None, list[int]]:
+        return _group_positions(entry.sample_digest or self._get_logged_sample(entry) for entry in self._entries)
+
+    @cached_property
+    def _by_size_and_time(self) -> dict[tuple[int | None, int | None], list[int]]:
+        return _group_positions((entry.size_bytes, entry.modified_ns) for entry in self._entries)
+
+    @cached_property
+    def _by_path(self) -> dict[str, list[int]]:
+        return _group_positions(entry.path for entry in self._entries)
+
+    def _get_logged_sample(self, entry: CatalogEntry) -> str | None:
+        return self._fingerprints.complete(
+            SourceMetadata(entry.path, entry.size_bytes, entry.modified_ns)
+        ).sample_digest
+
+
+def _group_positions(keys: Iterable[Key]) -> dict[Key, list[int]]:
+    groups = defaultdict[Key, list[int]](list)
+    for position, key in enumerate(keys):
+        groups[key].append(position)
+    return groups
+
+
+def _list_stems(entry: CatalogEntry) -> set[str]:
+    """Return the last part of the output name, and the stems of the video's current and former paths."""
+    stem = get_stem(_get_last_part(entry.path or entry.name))
+    stems = {_get_last_part(entry.name), stem}
+    if "." in stem and get_sample_path(entry.path) is not None:
+        stems.add(stem.partition(".")[0])  # its WebDataset key
+    for path in entry.former_paths or ():
+        stems.add(get_stem(_get_last_part(path)))
+    return stems
+
+
+def _get_last_part(name: str) -> str:
+    """Letter case and the form of accents are ignored, as on macOS."""
+    if "://" in name:
+        name = display_location(name)
+    last = name.rstrip("/\\").rpartition("/")[2].rpartition("\\")[2]
+    return fold_name(last)

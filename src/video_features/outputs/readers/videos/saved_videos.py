@@ -63,8 +63,8 @@ class SavedVideo:
     is_missing: bool
     outputs: dict[str, SavedOutput] = field(default_factory=dict)
     all_outputs: list[SavedOutput] = field(default_factory=list)  # also other formats, settings and names
-    former_outputs: list[SavedOutput] = field(default_factory=list)  # under former names; others have replaced them
-    sources: list[SavedSource] = field(default_factory=list)  # the current one first
+    former_outputs: list[SavedOutput] = field(default_factory=list)  # superseded after the video was renamed
+    sources: list[SavedSource] = field(default_factory=list)  # the current source comes first
 
     def __repr__(self) -> str:
         return f"SavedVideo(name={self.name!r}, path={self.path!r}, features={list(self.outputs)})"
@@ -100,7 +100,7 @@ class SavedVideo:
 
     @property
     def file_key(self) -> Hashable:
-        """Equal for the time ranges of one file."""
+        """A key that is the same for all time ranges of one file."""
         return get_file_key(self.all_outputs[0]) if self.all_outputs else self.path
 
 
@@ -112,12 +112,12 @@ class SavedSource:
     outputs: list[SavedOutput]
     path: str = ""
     is_missing: bool = False
-    is_former: bool = False  # the video has moved on, and other outputs have its current path
-    row_name: str = ""  # the ID, if several rows of a list name this file, and a model has read other cells in each
+    is_former: bool = False  # the video was moved, and other outputs have its current path
+    row_name: str = ""  # the row's ID, if a list names this file in several rows that give the model different cells
 
     @cached_property
     def state(self) -> FileState:
-        """What was at `path` when this was first asked, judged by the size, the time and a few kilobytes."""
+        """The state of the file at `path` on first access, judged by its size, its time and a few kilobytes."""
         return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata)
 
     @cached_property
@@ -167,7 +167,7 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
 
 
 def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
-    """Raises OSError or MediaError if the file cannot be read."""
+    """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable."""
     if file.size_bytes != metadata.size_bytes:
         return False
     if is_unchanged(metadata, file):  # a folder of frames
@@ -192,7 +192,7 @@ def split_path(path: str) -> list[str]:
 
 
 def get_relative_location(output: SavedOutput) -> str | None:
-    """Return where an output's video is if both were moved together."""
+    """Return where an output's video would be if the video and the output were moved together."""
     relative = output.metadata.source.relative_path
     folder = output.local_folder
     return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
@@ -202,8 +202,8 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
     """Return the videos of some outputs. `SavedVideo.outputs` is not filled in yet.
 
     Args:
-        positions: The outputs, with their positions in the listing. Those of a moved video are replaced by ones with
-            its current path, which are added here.
+        positions: The outputs, with their positions in the listing. An output of a moved video is replaced by a copy
+            that has the video's current path, and the copy is added to this dictionary.
     """
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
@@ -220,7 +220,7 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
         if key not in sources:
             sources[key] = SavedSource(metadata, [], row_name=row_name)
         elif len(metadata.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
-            sources[key].metadata = metadata
+            sources[key].metadata = metadata  # keep the longest history of moves
         sources[key].outputs.append(output)
     _SourceLocator(sources.values(), fingerprints).locate_all()
     videos = _merge_sources(list(sources.values()))
@@ -231,7 +231,7 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
 
 
 def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
-    """Return the paths and time ranges whose outputs differ by ID, as for each question about one video."""
+    """Return the paths and time ranges that one model has read with different table cells, such as two questions."""
     first_columns: dict[Hashable, dict[str, str]] = {}
     found = set()
     for output in outputs:
@@ -244,7 +244,10 @@ def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[
 
 
 def _is_named_by_id(metadata: SourceMetadata) -> bool:
-    """Equal arrays may be two samples of a dataset, and two URLs may differ only in the query, which is not saved."""
+    """Return whether only its ID identifies a video, which is the case for in-memory arrays and HTTP URLs.
+
+    Equal arrays may be two samples of a dataset, and two URLs may differ only in the query, which is not saved.
+    """
     return not metadata.is_local and (is_http_url(metadata.path) or not is_remote(metadata.path))
 
 
@@ -268,7 +271,7 @@ class _SourceLocator:
         self._follow_respellings()
 
     def _follow_respellings(self) -> None:
-        """Where letter case is ignored, `a.mp4` still opens after a rename to `A.mp4`. It is not a second file."""
+        """Detect renames such as `a.mp4` to `A.mp4` on a case-insensitive file system, where both names still open."""
         by_folded_path = defaultdict[str, list[SavedSource]](list)
         for source in self._sources:
             if source.metadata.is_local and not source.is_missing:
@@ -279,23 +282,14 @@ class _SourceLocator:
                 continue
             for source in sources:
                 stored_path = spellings.get(source.path)
-                if stored_path == source.path:
-                    continue
-                successors = [
-                    other
-                    for other in sources
-                    if other.path == stored_path and is_same_content(source.metadata, other.metadata)
-                ]
-                if successors:
-                    source.is_missing = True
-                else:
-                    source.path = stored_path
-                for other in successors:
-                    former_paths = dict.fromkeys([*(other.metadata.former_paths or ()), source.path])
-                    other.metadata = replace(other.metadata, former_paths=list(former_paths))
+                if stored_path != source.path:
+                    _follow_respelling(source, stored_path, sources)
 
     def _move_to_links(self) -> None:
-        """Legacy outputs of a link have its target's path. They join the outputs of that name that have the link's."""
+        """Move sources from a symlink's target to the symlink, if outputs of the same name have the symlink's path.
+
+        Legacy outputs store the target's path, whereas current outputs store the symlink's path.
+        """
         by_state = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
         for source in self._sources:
             if source.metadata.is_local and not source.is_missing:
@@ -321,7 +315,7 @@ class _SourceLocator:
             return
         if _exists(source.path):
             return
-        # The outputs follow a copy of their video, which may be deleted before the original.
+        # The saved path may be a copy of the video that was deleted since, while the original still exists.
         if any(self._try_path(source, path) for path in reversed(source.metadata.former_paths or ())):
             return
         folder, _, name = source.path.replace("\\", "/").rpartition("/")
@@ -347,6 +341,20 @@ class _SourceLocator:
         for source in self._sources:
             names[source.metadata.path].update(output.name for output in source.outputs)
         return names
+
+
+def _follow_respelling(source: SavedSource, stored_path: str, others: list[SavedSource]) -> None:
+    """Give a source its path as spelled on disk, or make it a former name of the sources that have that path."""
+    successors = [
+        other for other in others if other.path == stored_path and is_same_content(source.metadata, other.metadata)
+    ]
+    if not successors:
+        source.path = stored_path
+        return
+    source.is_missing = True
+    for successor in successors:
+        former_paths = dict.fromkeys([*(successor.metadata.former_paths or ()), source.path])
+        successor.metadata = replace(successor.metadata, former_paths=list(former_paths))
 
 
 def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, output_folder: str | None) -> list[Path]:
@@ -418,7 +426,7 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
 def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
     """Add a source's outputs to its video, with the video's current path.
 
-    Those under a former name stay current unless the feature was extracted again under the new name.
+    An output under a former name stays current unless the feature was extracted again under the new name.
     """
     replacing = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
     for listed in source.outputs:
@@ -442,12 +450,12 @@ def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
 
 
 def _get_file_kind(output: SavedOutput) -> Hashable:
-    """Equal for outputs with the same values in the same format."""
+    """Return a key that is equal for outputs with the same values in the same format."""
     return _get_output_kind(output), output.suffix
 
 
 def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
-    """Of two outputs of one content, return whether the first holds all that the other does."""
+    """Given two outputs of identical videos, return whether `output` holds everything that `other` holds."""
     one, two = output.metadata, other.metadata
     if not one.source.has_segment(two.source.segment) or one.source.segments != two.source.segments:
         return False
@@ -457,7 +465,7 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
-    """Equal for outputs of one feature with the same settings and weights."""
+    """Return a key that is equal for outputs of one feature with the same settings and weights."""
     return describe_settings(output.metadata.provenance)
 
 
@@ -474,7 +482,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
     successors = {}
     for group in _iter_linked_sources(sources):
         group.sort(key=lambda source: (source.is_gone, -len(source.metadata.known_paths)))
-        current = group[0]  # preferably one that exists, and then the one that has moved most often
+        current = group[0]  # prefer a source that exists, and then the source that has moved most often
         by_segment: dict[tuple[Segment | None, str], SavedSource] = {}
         for source in group:
             if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
@@ -492,11 +500,11 @@ def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
     return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
 
 
-def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
-    """Yield the groups of sources with the same content that are connected by a path that they had."""
+def _link_sources(sources: Sequence[SavedSource]) -> dict[SavedSource, list[SavedSource]]:
+    """Link each moved source, in both directions, to the sources with the same content at its former paths."""
     moved = [source for source in sources if source.metadata.former_paths]
     if not moved:
-        return
+        return {}
     by_path = defaultdict[str, list[SavedSource]](list)
     for source in sources:
         for path in {*source.metadata.known_paths, source.path}:
@@ -508,6 +516,12 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
                 if other is not source and may_be_same_content(source.metadata, other.metadata):
                     links[source].append(other)
                     links[other].append(source)
+    return links
+
+
+def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
+    """Yield the groups of sources that moves connect: the connected components of `_link_sources`."""
+    links = _link_sources(sources)
     seen = set[SavedSource]()
     for first in links:
         group = []
@@ -525,18 +539,19 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
 def choose_outputs(
     videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
 ) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-    """Fill in `SavedVideo.outputs`. Of several outputs of one model, that whose settings rank first is chosen.
+    """Fill in `SavedVideo.outputs`. If a video has several outputs of one model, the best-ranked settings win.
 
     Returns:
-        By label, an example of a chosen output and of one that was left out because it has other settings.
+        By label, an example of a chosen output and of an output that was left out because it has other settings.
     """
     examples = {}
     for video in videos:
         for output in video.all_outputs:
             label = output.model_label
-            if video.outputs.setdefault(label, output) is output or not video.sources:
+            previous = video.outputs.setdefault(label, output)
+            if previous is output or not video.sources:
                 continue
-            chosen, other = sorted([video.outputs[label], output], key=lambda item: get_rank(item.metadata.provenance))
+            chosen, other = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
             video.outputs[label] = chosen
             if _get_output_kind(chosen) != _get_output_kind(other):
                 examples[label] = chosen, other

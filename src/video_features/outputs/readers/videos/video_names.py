@@ -1,6 +1,6 @@
-"""`VideoNames`: the one rule for which saved video, or which of some files, a path or an ID means.
+"""`VideoNames`: resolves a path or an ID to a saved video, or to a file in a list, for all commands.
 
-The first of these that matches decides. For a video at `/data/day1/a.mp4` with the output name `a`:
+The first matching rule decides. For a video at `/data/day1/a.mp4` with the output name `a`:
 
     its path                     /data/day1/a.mp4, also relative or through a link
     an output name               a, also the name before a rename, and with the video's suffix
@@ -59,7 +59,7 @@ class Match:
 
     Attributes:
         is_exact: Whether the name is their path or output name, so that no other output of the folder matches better.
-        is_foreign: Whether the name is a path that shares only its end with theirs.
+        is_foreign: Whether the name is a path that shares only its end with the videos' paths.
         namesake: Another video whose path also ends with the name, and which only has a different output name.
     """
 
@@ -107,7 +107,7 @@ class VideoNames:
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
     def match_recorded(self, path: str) -> list[SavedVideo]:
-        """Return the videos at an absolute path or a URL or, unless another file is there, those that have left it."""
+        """Return the videos at an absolute path or URL, or the videos that moved away if no other file is there now."""
         if path in self._by_path:  # without resolving links
             return _without_stale_videos(self._by_path[path])
         paths = _list_absolute_forms(path)
@@ -117,28 +117,40 @@ class VideoNames:
         return [video for video in _look_up(self._by_former_path, paths) if file is None or _may_be_file(video, file)]
 
     def _match_path(self, name: str) -> Match:
+        """Match a name that has no time range. If it is the path of an existing file, the content must match too."""
         paths = _list_absolute_forms(name)
         if videos := _look_up(self._by_path, paths):
             return Match(_without_stale_videos(videos), is_exact=True)
         file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
-        if file is not None and (videos := self._find_links(file)):
+        if file is None:
+            return self._match_by_name_only(name, paths)
+        if videos := self._find_links(file):
             return Match(videos)
-        for match in self._iter_matches(name, paths, is_file=file is not None):
-            videos = [video for video in match.videos if file is None or _may_be_file(video, file)]
-            if match.is_foreign and file is None:
-                if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
-                    break
-                videos = [
-                    video
-                    for video in videos
-                    if not _has_better_file(video, name) and not self._is_in_sibling(video, name)
-                ]
-            if videos and match.is_exact and file is None:
-                videos = self._find_owner_of_key(name, videos[0]) or videos
-                return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
+        for match in self._iter_matches(name, paths, is_file=True):
+            videos = [video for video in match.videos if _may_be_file(video, file)]
             if videos:
                 return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
         return Match([])
+
+    def _match_by_name_only(self, name: str, paths: list[str]) -> Match:
+        """Return the best match for a name that is not the path of a readable file, so no content can be compared."""
+        for match in self._iter_matches(name, paths, is_file=False):
+            videos = list(match.videos)
+            if match.is_foreign:
+                if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
+                    break
+                videos = [video for video in videos if not self._is_ruled_out(video, name)]
+            if not videos:
+                continue
+            if match.is_exact:
+                videos = self._find_owner_of_key(name, videos[0]) or videos
+                return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
+            return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
+        return Match([])
+
+    def _is_ruled_out(self, video: SavedVideo, name: str) -> bool:
+        """Return whether the folders in a path from another machine show that it means a different video."""
+        return _has_better_file(video, name) or self._is_in_sibling(video, name)
 
     def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
         """`KEY` means `KEY.mp4`, even if legacy outputs have given that name to `KEY.left.mp4`."""
@@ -170,7 +182,7 @@ class VideoNames:
         return [video for video in links if video.path == first]
 
     def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
-        """Yield the matches of a name, best first, in the order of the module's docstring. Most have no videos."""
+        """Yield the matches of a name, best first, in the order of the module's docstring. Most are empty."""
         displayed = _normalize(display_location(name))
         yield Match(self._by_output_name.get(displayed, []), is_exact=True)
         yield Match(self._by_former_output_name.get(displayed, []), is_exact=True)
@@ -178,13 +190,21 @@ class VideoNames:
         parts = _split_name(name)
         if not parts:
             return
+
+        # An output name plus a suffix is an exact match only if that is the video's own suffix.
         named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
         yield Match([video for video in named if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True)
         yield from self._match_ending(parts)
-        yield Match(named, namesake=self._find_namesake(posixpath.splitext(name)[0], named) if named else None)
+        namesake = self._find_namesake(posixpath.splitext(name)[0], named) if named else None
+        yield Match(named, namesake=namesake)
         yield Match(self._match_key(parts))
-        stem = posixpath.splitext(unquote(parts[-1]) if is_http_url(name) else parts[-1])[0]
-        yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])  # no path is known
+
+        # Outputs without metadata have no path, so only the stem can be compared.
+        file_name = unquote(parts[-1]) if is_http_url(name) else parts[-1]
+        stem = posixpath.splitext(file_name)[0]
+        yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])
+
+        # For a path from another machine, drop one leading folder at a time.
         if is_file or not self._is_known_folder(parts):
             for start in range(1, len(parts)):
                 yield from self._match_ending(parts[start:], is_foreign=True)
@@ -200,15 +220,17 @@ class VideoNames:
         return not any(match.videos for match in self._match_ending(parts[-2:]))
 
     def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
-        """Return whether a name leads to another split than a video's, or to a folder of videos beside its own."""
+        """Return whether a name is in another dataset split than the video, or in a neighboring folder of videos."""
         parts = _split_name(name)
         for own in map(_split_name, list_unpacked_paths(video.path)):
-            splits = _list_splits(parts), _list_splits(own[-len(parts) - 1 :])
-            if all(splits) and splits[0].isdisjoint(splits[1]):
+            name_splits = _list_splits(parts)
+            video_splits = _list_splits(own[-len(parts) - 1 :])
+            if name_splits and video_splits and name_splits.isdisjoint(video_splits):
                 return True
             index = _find_differing_folder(parts, own)
             if index is not None and parts[index] not in own:
-                beside, below = (*own[:index], parts[index]), (*own[: index + 1], parts[index])
+                beside = (*own[:index], parts[index])
+                below = (*own[: index + 1], parts[index])
                 if beside in self._folders or below in self._folders:
                     return True
         return False
@@ -303,7 +325,7 @@ def list_stems(name: str) -> set[str]:
 
 
 def list_lookup_names(name: str) -> list[str]:
-    """Return the forms of a name of which each video that it may mean, unless through a link, has the last part."""
+    """Return the spellings of a name to look up. Except for symlinks, a matching video shares a spelling's stem."""
     time_range = TIME_RANGE_PATTERN.fullmatch(name)
     names = [name] if time_range is None else [name, time_range[1]]
     last_parts = [part for item in names for part in _split_name(item)[-1:]]
@@ -341,7 +363,7 @@ def _has_better_file(video: SavedVideo, name: str) -> bool:
 
 
 def list_likely_output_names(name: str) -> list[str]:
-    """Return the output names to try before the whole folder is listed. Those of time ranges start with the stem."""
+    """Return the output names to try before the whole folder is listed. A time range is found by its video's stem."""
     time_range = TIME_RANGE_PATTERN.fullmatch(name)
     path = name if time_range is None else time_range[1]
     file_name = posixpath.basename(display_location(path) if is_remote(path) else to_local_path(path).as_posix())
@@ -352,7 +374,7 @@ def list_likely_output_names(name: str) -> list[str]:
 
 
 def _normalize(name: str) -> str:
-    """macOS decomposes the accents in file names, and a spreadsheet does not."""
+    """Normalize Unicode, because macOS decomposes the accents in file names, and a spreadsheet does not."""
     return name if name.isascii() else normalize("NFC", name)
 
 
@@ -384,7 +406,7 @@ def _list_absolute_forms(name: str) -> list[str]:
 
 
 def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
-    """Of several videos that were at one path at different times, the path means the one that is there now."""
+    """If several videos were at one path at different times, keep only the video that is there now."""
     if len(videos) == 1:
         return videos
     return [video for video in videos if not video.sources[0].is_gone] or videos
