@@ -88,7 +88,7 @@ class Sink(Protocol):
         """Check that an output can be written under a name.
 
         Raises:
-            OutputError: A file name would be too long, or would collide with one of another video.
+            OutputError: A file name would be too long, or would collide with a file of another video.
         """
 
     def record(self, name: str, provenance: Provenance) -> str:

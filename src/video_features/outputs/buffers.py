@@ -29,7 +29,7 @@ class OutputBuffer(Protocol):
 
 
 class MemoryBuffer:
-    """Can be finished again and again, each time with the steps that follow."""
+    """Collects steps in memory. `finish` may be called repeatedly, and returns the next steps each time."""
 
     def __init__(self, dtype: type[np.generic]) -> None:
         self._dtype = dtype

@@ -53,7 +53,7 @@ class OutputPaths:
         return cls(posixpath.join(get_model_folder(provenance), folder).rstrip("/"), stem, provenance.feature)
 
     def check_no_collision(self, storage: Storage, keys: Sequence[str] = TIME_KEYS) -> None:
-        """Raise OutputError if a file would collide with one of another video. See `get_colliding_names`."""
+        """Raise OutputError if a file would collide with a file of another video. See `get_colliding_names`."""
         if not storage.has_fast_size:  # in object storage, only the process that has the cached listing checks
             return
         for stem in get_colliding_names(self.stem, keys):
@@ -134,7 +134,7 @@ def is_foreign_bundle(storage: Storage, name: str) -> bool:
 
 
 def check_characters(name: str, storage: Storage) -> None:
-    """Raise OutputError if the file system refuses an output name. Its own error would be "No such file"."""
+    """Raise OutputError if the file system refuses an output name. The OS would only report "No such file"."""
     root = storage.local_path("")
     forbidden = [] if root is None else find_forbidden_characters(root, name)
     if forbidden:
@@ -151,7 +151,7 @@ def get_model_folder(provenance: Provenance) -> str:
 
 @cache
 def _get_suffix_lengths(feature: str, format: Format | DatasetFormat, extras: ExtraFiles) -> tuple[int, int]:
-    """Return the length of the longest text after the stem, and that of a temporary file name."""
+    """Return the length of the longest text after the stem, and the length of a temporary file name."""
     paths = OutputPaths("", "", feature)
     names = (paths.array("end_timestamps_ms", format), paths.sidecar, *paths.list_extras(extras))
     return max(map(len, names)), len(temporary_path(Path(paths.sidecar)).name)
@@ -183,7 +183,7 @@ def get_colliding_names(name: str, keys: Sequence[str] = TIME_KEYS) -> list[str]
     """Return the names of videos that would share a file with the outputs of a video.
 
     `v_end_timestamps_ms.npy` holds the end times of the video `v`, and the start times of the video `v_end`. The same
-    happens with any two `keys` of arrays of which one ends with the other.
+    happens with any two array `keys` if one key ends with the other.
     """
     names = []
     for longer, shorter in permutations(keys, 2):

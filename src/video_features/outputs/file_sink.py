@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,7 @@ from ..storage.atomic_write import create_file, remove_temporary, translate_writ
 from ..storage.paths.locations import Location, display_location
 from ..storage.paths.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
-from .buffers import NpyFileBuffer, OutputBuffer, Staging
+from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format
@@ -67,7 +67,7 @@ class FileSink:
         self._overwrite = overwrite
         self._verify = verify
         self._limits = NameLimits.for_location(root)
-        self._last_folders: dict[str, tuple[str, OutputFolder]] = {}  # by model, with the subfolder in its name
+        self._last_folders: dict[str, tuple[str, OutputFolder]] = {}  # {model label: (subfolder, folder)}
         self._fresh_sidecars = set[str]()
         self._resolved_folders: dict[str, str] = {}
 
@@ -119,18 +119,48 @@ class FileSink:
         paths = OutputPaths.for_video(name, metadata.provenance)
         previous = self._read_sidecar(paths)
         if previous is not None and not self._overwrite:
-            stored_paths = self._keep_spelling(paths, previous)
-            if stored_paths != paths and not may_be_same_content(previous.source, metadata.source):
-                raise OutputError(
-                    f"its outputs differ only in letter case from those of {previous.source.path}",
-                    hints=["give each video an id (a CSV with the columns path and id)"],
-                )
-            paths = stored_paths
+            paths = self._reuse_stored_paths(paths, previous, metadata.source)
         source = metadata.source.with_relative_path(self._resolve_folder(paths.folder), is_resolved=True)
         metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
-        paths.check_no_collision(self.storage, metadata.arrays)  # another process may have written one meanwhile
+        paths.check_no_collision(self.storage, metadata.arrays)  # a colliding output may have appeared meanwhile
 
-        # {final name: temporary file}
+        staged = self._stage_files(paths, features, arrays, streamed, staging)
+        metadata = _with_sizes_and_checksums(metadata, staged, paths)
+        staged[paths.sidecar] = staging.write_text(metadata.as_text())
+
+        # Publish first the arrays that the reference tool never writes, so that interrupted writes are known as ours.
+        native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
+        native = {file: staged[file] for file in native_files if file in staged}
+        self.storage.publish(native | staged, self._list_replaced_files(paths, metadata, previous) - staged.keys())
+        if isinstance(self.root, Path):  # local files were renamed, so there is nothing to clean up
+            staging.forget(staged.values())
+        if streamed:
+            values = arrays | self._open_streamed_arrays(paths, metadata)
+            features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
+        return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+
+    def _reuse_stored_paths(self, paths: OutputPaths, previous: OutputMetadata, source: SourceMetadata) -> OutputPaths:
+        """Return the paths in the letter case of the previous output. Raises OutputError if that is another video's."""
+        stored_paths = self._keep_spelling(paths, previous)
+        if stored_paths != paths and not may_be_same_content(previous.source, source):
+            raise OutputError(
+                f"its outputs differ only in letter case from those of {previous.source.path}",
+                hints=["give each video an id (a CSV with the columns path and id)"],
+            )
+        return stored_paths
+
+    def _stage_files(
+        self,
+        paths: OutputPaths,
+        features: Features,
+        arrays: Mapping[str, Array],
+        streamed: Mapping[str, Path],
+        staging: FileStaging,
+    ) -> dict[str, Path]:
+        """Stage all files except for the sidecar, and return `{final name: temporary file}`.
+
+        `arrays` are still in memory, whereas the `streamed` arrays already have temporary files.
+        """
         staged = {paths.array(key, self._format): path for key, path in streamed.items()}
         if isinstance(self._format, BundleFormat):
             bundle = paths.array(paths.feature, self._format)
@@ -142,34 +172,27 @@ class FileSink:
             staged[paths.predictions] = staging.write_text(dump_predictions(features.predictions))
         if staging.preview is not None:
             staged[paths.preview] = staging.preview
-        sizes: dict[str, int] = {}
-        checksums: dict[str, str] = {}
-        for file, path in staged.items():
-            sizes[basename(file)], checksums[basename(file)] = _measure_staged_file(path)
-        metadata = replace(metadata, bytes=sizes, checksums=checksums, preview_bytes=sizes.get(basename(paths.preview)))
-        staged[paths.sidecar] = staging.write_text(metadata.as_text())
+        return staged
 
-        # The arrays that only we write go first, so that the leftovers of an interruption are recognized as ours.
-        native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
-        native = {file: staged[file] for file in native_files if file in staged}
-        self.storage.publish(native | staged, self._list_replaced_files(paths, metadata, previous) - staged.keys())
-        if isinstance(self.root, Path):  # object storage has copied the files
-            staging.forget(staged.values())
-        if streamed:  # point the values at the published files
-            values: dict[str, Any] = dict(arrays)
-            check = partial(check_not_replaced, self.storage, paths, metadata)
-            for key in streamed:
-                file = paths.array(key, self._format)
-                shape, size = tuple(metadata.shapes[key]), sizes[basename(file)]
-                values[key] = get_lazy_array(self.storage, file, shape, size, check)
-            features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
-        return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+    def _open_streamed_arrays(self, paths: OutputPaths, metadata: OutputMetadata) -> dict[str, Any]:
+        """Return lazy references to the published files of the arrays that were streamed to disk."""
+        assert metadata.bytes is not None
+        check = partial(check_not_replaced, self.storage, paths, metadata)
+        arrays = {}
+        for key in metadata.gathered:
+            file = paths.array(key, self._format)
+            shape = tuple(metadata.shapes[key])
+            arrays[key] = get_lazy_array(self.storage, file, shape, metadata.bytes[basename(file)], check)
+        return arrays
 
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, SidecarOutput) or output.format.suffix != self._format.suffix:
             return False
         entry, catalog = output.entry, output.folder.catalog
-        state = None if self._verify or not entry.key else output.hash_array_states()  # first: they may change later
+        # The catalog remembers a passed check. Take the files' state first, because they may change during the check.
+        state = None
+        if entry.key and not self._verify:
+            state = output.hash_array_states()
         if catalog is not None and state is not None and catalog.intact.get(entry.key) == (entry.key, state):
             return True
         check_sidecar_output(
@@ -190,7 +213,7 @@ class FileSink:
             entry = read_sidecar(folder, sidecar, key) if key else None
             if entry is None or not self.is_intact(SidecarOutput(entry, folder, self._format)):
                 return None
-        except OutputError:  # `find` reports it
+        except OutputError:  # a later call of `find` reports the error
             return None
         endings = list_array_endings(entry.kind.arrays, provenance.feature, self._format)
         names = [*(stem + ending for ending in endings), sidecar]
@@ -198,7 +221,7 @@ class FileSink:
         return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, names)))
 
     def _get_folder(self, name: str, provenance: Provenance) -> OutputFolder:
-        """The last folder of each model is kept, because a run meets the videos of a folder one after another."""
+        """Return an output's folder. Each model's last folder is cached, because a run proceeds folder by folder."""
         subfolder = name.rpartition("/")[0]
         last_subfolder, folder = self._last_folders.get(provenance.model_label, (None, None))
         if folder is None or last_subfolder != subfolder:
@@ -223,7 +246,7 @@ class FileSink:
         return LazyFeatures(load, record, features.predictions)
 
     def _keep_spelling(self, paths: OutputPaths, metadata: OutputMetadata) -> OutputPaths:
-        """Where letter case is ignored, `A` finds the files of `a`. Return their paths, so that all keep one stem."""
+        """Return the paths as spelled in the metadata. Where letter case is ignored, `A` opens the files of `a`."""
         stem = next(iter(metadata.bytes or ()), "")[: len(paths.stem)]
         if stem == paths.stem or fold_name(stem) != fold_name(paths.stem):
             return paths
@@ -231,7 +254,7 @@ class FileSink:
         return stored_paths if self._read_sidecar(stored_paths) == metadata else paths
 
     def _resolve_folder(self, folder: str) -> str | None:
-        """Return a folder's real path, or None in object storage. Resolving takes a call for each of its parts."""
+        """Return a folder's real path, or None in object storage. Cached, to save system calls."""
         path = self.storage.local_path(folder)
         if path is not None and folder not in self._resolved_folders:
             self._resolved_folders[folder] = os.path.realpath(path)
@@ -274,7 +297,7 @@ class FileSink:
     def _list_replaced_files(
         self, paths: OutputPaths, metadata: OutputMetadata, previous: OutputMetadata | None
     ) -> set[str]:
-        """Return the previous sidecar, and the previous files that would appear to belong to the new one."""
+        """Return the previous sidecar, and the previous files that would appear to belong to the new sidecar."""
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}
@@ -286,16 +309,20 @@ class FileSink:
 
 
 def _is_foreign_json(content: object) -> bool:
-    """Damage leaves invalid or empty JSON, or some of a sidecar's keys. Anything else is another program's file."""
+    """Return whether JSON content is another program's. A damaged sidecar is empty, or retains some of its keys."""
     if not isinstance(content, dict | list) or not content:
         return False
     return "shapes" not in content and "weights" not in content
 
 
-def _measure_staged_file(path: Path) -> tuple[int, str]:
-    """Return a file's size and checksum."""
-    with translate_write_errors(path.parent), path.open("rb", buffering=0) as file:
-        return os.fstat(file.fileno()).st_size, checksum_file(file)
+def _with_sizes_and_checksums(metadata: OutputMetadata, staged: dict[str, Path], paths: OutputPaths) -> OutputMetadata:
+    sizes: dict[str, int] = {}
+    checksums: dict[str, str] = {}
+    for name, path in staged.items():
+        with translate_write_errors(path.parent), path.open("rb", buffering=0) as file:
+            sizes[basename(name)] = os.fstat(file.fileno()).st_size
+            checksums[basename(name)] = checksum_file(file)
+    return replace(metadata, bytes=sizes, checksums=checksums, preview_bytes=sizes.get(basename(paths.preview)))
 
 
 def _load_entry(storage: Storage, folder: str, entry: CatalogEntry, format: Format) -> Features:

@@ -46,7 +46,8 @@ class FlowPreviewWriter:
         frame = self._pending_frames.popleft()
         image = av.VideoFrame.from_ndarray(self._render(frame.rgb, flow), format="rgb24")
         try:
-            self._encoder = self._encoder or self._open(image.width, image.height)
+            if self._encoder is None:
+                self._encoder = self._open(image.width, image.height)
             self._encoder.write(image, frame.seconds, frame.end_seconds)
         except (av.error.FFmpegError, OSError) as error:
             raise self._write_error(error) from error

@@ -41,32 +41,62 @@ def check_sidecar_output(
     """Check the files that the metadata lists: the arrays, the `extras`, and other extras that exist."""
     is_local = isinstance(storage.root, Path)
     if is_local or verify:
-        extras = ExtraFiles(
-            predictions=extras.predictions or storage.size(paths.predictions) is not None,
-            preview=extras.preview or (metadata.preview_bytes is not None and storage.size(paths.preview) is not None),
-        )
+        extras = _with_existing_extras(storage, paths, metadata, extras)
     declared_sizes = metadata.bytes or {}
     expected_sizes = {name: declared_sizes.get(basename(name)) for name in paths.list_files(metadata, format, extras)}
-    value_files = {paths.array(key, format) for key in metadata.shapes}  # loading does not fetch remote ones
-    sizes = {
-        name: _check_file_size(storage, name, size)
-        for name, size in expected_sizes.items()
-        if size is not None or name in value_files
-    }
-    if verify or None in expected_sizes.values():  # legacy metadata has no sizes, nor has that of another format
+    value_files = {paths.array(key, format) for key in metadata.shapes}
+    sizes = _check_file_sizes(storage, expected_sizes, value_files)
+    lacks_sizes = None in expected_sizes.values()  # the metadata is legacy, or was written for another format
+    if verify or lacks_sizes:
         features = load_array_files(storage, paths, metadata, format, extras, metadata.shapes, verify=verify)
         if verify:
             check_finite(features, display_location(storage.location(paths.sidecar)))
     elif is_local:
-        for name, key in {paths.array(key, format): key for key in metadata.arrays}.items():
-            timing_shape = [] if key == "fps" else [metadata.num_steps]  # also that of scales and texts
-            shape = None if isinstance(format, BundleFormat) else metadata.shapes.get(key, timing_shape)
-            check_array_file(storage, name, format, sizes[name], shape)
+        _check_array_shapes(storage, paths, metadata, format, sizes)
         if extras.predictions:
             with translate_read_errors(storage, paths.predictions):
                 load_predictions(storage.read(paths.predictions).decode())
     if extras.preview and (is_local or verify):
         _check_preview(storage, paths.preview)
+
+
+def _with_existing_extras(
+    storage: Storage, paths: OutputPaths, metadata: OutputMetadata, extras: ExtraFiles
+) -> ExtraFiles:
+    """Add the extra files that exist to the extra files that were requested."""
+    return ExtraFiles(
+        predictions=extras.predictions or storage.size(paths.predictions) is not None,
+        preview=extras.preview or (metadata.preview_bytes is not None and storage.size(paths.preview) is not None),
+    )
+
+
+def _check_file_sizes(storage: Storage, expected_sizes: dict[str, int | None], value_files: set[str]) -> dict[str, int]:
+    """Check the files whose expected size is known, and return their sizes.
+
+    The `value_files` must exist even if their size is unknown. Loading fetches them lazily, so it would not notice.
+    """
+    return {
+        name: _check_file_size(storage, name, size)
+        for name, size in expected_sizes.items()
+        if size is not None or name in value_files
+    }
+
+
+def _check_array_shapes(
+    storage: Storage, paths: OutputPaths, metadata: OutputMetadata, format: Format, sizes: dict[str, int]
+) -> None:
+    """Check that each array file opens and, unless it is a bundle of arrays, has the declared shape."""
+    keys_by_file = {paths.array(key, format): key for key in metadata.arrays}
+    for name, key in keys_by_file.items():
+        if isinstance(format, BundleFormat):
+            shape = None
+        elif key in metadata.shapes:
+            shape = metadata.shapes[key]
+        elif key == "fps":
+            shape = []
+        else:  # timestamps, scales and texts have one value per time step
+            shape = [metadata.num_steps]
+        check_array_file(storage, name, format, sizes[name], shape)
 
 
 def check_reference_output(output: ReferenceOutput, *, verify: bool) -> None:
@@ -103,7 +133,7 @@ def check_array_file(storage: Storage, name: str, format: Format, size: int, sha
 
 
 def check_finite(features: Features, location: str) -> None:
-    """Check that no value is NaN or infinite, as extraction never saves one."""
+    """Check that no value is NaN or infinite, as extraction never saves such values."""
     arrays = [*features.values.values(), *(features.scales or {}).values()]
     if features.record.get("weights"):  # the reference tool saves neither weights nor all timestamps
         arrays += [features.start_seconds, features.end_seconds]

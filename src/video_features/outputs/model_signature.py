@@ -1,6 +1,7 @@
 """`ModelSignature`: what a user's model computes for fixed inputs. It is saved with the outputs.
 
-The digests of code and weights miss whatever a model reads from elsewhere, such as a config file. Its results do not.
+The digests of code and weights miss whatever a model reads from elsewhere, such as a config file. Such a change
+still shows in the model's results.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from ..storage.atomic_write import short_hash
 # Relative to the largest value. The probe runs in fp32, but a model may use half precision inside.
 SAME_HARDWARE_TOLERANCE = 1e-3
 OTHER_HARDWARE_TOLERANCE = 2e-2
-PART_HASH_LENGTH = 4  # short, because every sidecar file has them, and they only improve a message
+PART_HASH_LENGTH = 4  # short, because every sidecar file stores the hashes, and they only improve a message
 
 
 @dataclass(frozen=True)
@@ -25,13 +26,13 @@ class ModelSignature:
     """The fields are JSON keys in saved files, except for `part_names`.
 
     Attributes:
-        shapes: Of the test input and of the features.
+        shapes: The shapes of the test input and of the features.
         samples: `ProbeResult.samples`. Empty if the model or its transform is random.
-        hardware: The kind of CPU or GPU that computed them.
+        hardware: The kind of CPU or GPU that computed the samples.
         has_integers: Whether an output has integers, such as token IDs, which rounding may change by any amount.
         constants: A digest of the tensors inside TorchScript graphs, which no state dict has.
         part_hashes: The joined hashes of the model's tensors and attributes, each of a name and a value.
-        part_names: Their names. Only the running model has them.
+        part_names: The names of those tensors and attributes. They are not saved.
     """
 
     shapes: list[list[int]]
@@ -44,7 +45,7 @@ class ModelSignature:
 
     @property
     def cache_key(self) -> str:
-        """Changes with the slightest difference: converting a model again only takes time."""
+        """The key of the converted model's cache. It allows no tolerance, because converting again only costs time."""
         return short_hash(json.dumps([self.shapes, self.samples, self.constants]), 16)
 
     def agrees_with(self, other: ModelSignature) -> bool:

@@ -53,17 +53,17 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         key["path"] = None  # a later run cannot locate an in-memory array
     host, _, process = outcome.worker.rpartition(":")
     reason = to_message(outcome.reason)
-    return {
-        "time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"),
-        **outcome.as_json(),
-        **({} if reason.is_plain else {"reason_parts": reason.as_json()}),
-        "model_name": model,
-        **key,
-        # Read by `runner.resume`
-        **({"range_rule": RANGE_RULE_VERSION, "revision": REVISION} if outcome.status == "skipped" else {}),
-        "host": host or socket.gethostname(),
-        "process": int(process) if host else os.getpid(),
-    }
+    entry = {"time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"), **outcome.as_json()}
+    if not reason.is_plain:
+        entry["reason_parts"] = reason.as_json()
+    entry["model_name"] = model
+    entry.update(key)
+    if outcome.status == "skipped":  # `runner.resume` reads these fields
+        entry["range_rule"] = RANGE_RULE_VERSION
+        entry["revision"] = REVISION
+    entry["host"] = host or socket.gethostname()
+    entry["process"] = int(process) if host else os.getpid()
+    return entry
 
 
 class LoggedOutcome(NamedTuple):
@@ -99,7 +99,7 @@ class RunLog:
         self._new_run_file: str | None = None  # None if an identical run was already registered
         self._end_file: str | None = None  # of a registered run that streams its list
         self._latest = defaultdict[tuple[str, str], dict[VideoKey, LoggedOutcome]](dict)  # by feature and model
-        self._wanted_paths: set[bytes] | None = None  # as JSON
+        self._wanted_paths: set[bytes] | None = None  # JSON-encoded, to filter lines without parsing them
         self.has_read = False  # whether `read` has been called
 
     def exists(self) -> bool:
@@ -126,7 +126,7 @@ class RunLog:
             self._storage.append(OUTCOMES_LOG, "".join(f"{json.dumps(line)}\n" for line in lines).encode())
 
     def register_run(self, run: RunMetadata, *, replaces: bool = False) -> None:
-        """Record a run. With `replaces`, it takes the place of the one that this object has registered before."""
+        """Record a run. With `replaces`, remove the run that this object registered before."""
         content = run.as_json()
         name = f"{RUNS_FOLDER}/{short_hash(json.dumps(content), 16)}.json"
         if run.videos is None:
@@ -249,21 +249,20 @@ class RunLog:
         finished: dict[LoggedOutcome, LoggedOutcome] = {}  # most entries are alike, and share one object
         for text in self._storage.iter_appended_lines(OUTCOMES_LOG, self._read_offset):
             self._read_offset += len(text)
-            if self._wanted_paths is not None:
-                path = text.rpartition(b'"path": ')[2].partition(b', "start_seconds"')[0]
-                if path not in self._wanted_paths and b"://" not in path:  # legacy logs have URLs in another form
-                    continue
+            if self._wanted_paths is not None and not _may_have_path(text, self._wanted_paths):
+                continue
             try:
                 line = json.loads(text)
                 outcome = _parse_outcome(line, is_new)
                 if not outcome.location:
                     outcome = finished.setdefault(outcome, outcome)
-                self._latest[line["feature"], line["model_name"]][_parse_video_key(_get_key_fields(line))] = outcome
+                key = _parse_video_key(_get_key_fields(line))
+                self._latest[line["feature"], line["model_name"]][key] = outcome
             except (ValueError, KeyError, TypeError) as error:
                 log.debug("Skipping a damaged line of the run log: %s", format_exception(error))
 
     def _iter_videos(self, features: Iterable[Provenance]) -> Iterator[tuple[Video, LoggedOutcome]]:
-        """Yield each video that has a path once, with a failure if any of the features' latest outcomes is one."""
+        """Yield each video that has a path once, with its latest outcome. A failure of any feature takes precedence."""
         self.read()
         wanted = [(provenance.feature, provenance.model_name) for provenance in features]
         outcomes: dict[VideoKey, LoggedOutcome] = {}
@@ -276,6 +275,12 @@ class RunLog:
         return ((Video(*key), outcome) for key, outcome in outcomes.items())
 
 
+def _may_have_path(line: bytes, paths: set[bytes]) -> bool:
+    """Return whether a log line may be about one of these JSON-encoded paths, without parsing the line."""
+    path = line.rpartition(b'"path": ')[2].partition(b', "start_seconds"')[0]
+    return path in paths or b"://" in path  # legacy logs spell URLs differently, so every URL may match
+
+
 def _get_end_file(run_file: str) -> str:
     return run_file.removesuffix(".json") + ".end"
 
@@ -284,7 +289,7 @@ _get_key_fields = itemgetter(*KEY_FIELDS)
 
 
 def _parse_outcome(line: dict[str, Any], is_new: bool) -> LoggedOutcome:
-    """Only an entry without outputs keeps its reason and location."""
+    """Parse a log entry. To save memory, the reason and location of a finished video are dropped."""
     status, audit = line["status"], (line.get("range_rule"), line.get("revision"))
     if status in ("done", "skipped"):
         return LoggedOutcome(status, "", "", "", is_new, *audit)
@@ -351,16 +356,22 @@ class RunMetadata:
             name != provenance.feature for name, provenance in zip(self.names, self.features, strict=False)
         )
         extras = {label: vars(files) for label, files in self.extras.items() if files != ExtraFiles()}
-        return {
-            "made_by": [feature.as_json() for feature in self.features],
-            **({"extractor_names": list(self.names)} if has_model_names else {}),
-            "settings": self.get_recorded_settings(),
-            **({"extras": extras} if extras else {}),
-            "videos": videos,
-            **({"list": self.list_digest} if self.list_digest else {}),
-            **({"folders": list(map(display_location, self.folders))} if self.folders else {}),
-            **({"recursive": True} if self.settings.recursive else {}),
-        }
+
+        # The run file is named after a hash of this JSON, so the order of keys matters, and empty fields are omitted.
+        content: dict[str, Any] = {"made_by": [feature.as_json() for feature in self.features]}
+        if has_model_names:
+            content["extractor_names"] = list(self.names)
+        content["settings"] = self.get_recorded_settings()
+        if extras:
+            content["extras"] = extras
+        content["videos"] = videos
+        if self.list_digest:
+            content["list"] = self.list_digest
+        if self.folders:
+            content["folders"] = list(map(display_location, self.folders))
+        if self.settings.recursive:
+            content["recursive"] = True
+        return content
 
     @classmethod
     def parse(

@@ -41,7 +41,7 @@ UNPACKED_FOLDER = "unpacked"
 
 SHARD_NAME_PATTERN = re.compile(r".+-(\d{5,})-[0-9a-f]{8}\.\w+")  # clip-00000-1f3a9c2e.parquet
 DAMAGED_SUFFIX = ".damaged"  # appended to the name of a damaged shard, which is then ignored
-MAX_OPEN_SHARDS = 4  # opening one parses its index again, and the hits of a search alternate between shards
+MAX_OPEN_SHARDS = 4  # opening a shard parses its index again, and the hits of a search alternate between shards
 # What parsers raise on corrupt content. The last two come from NumPy's `.npy` header parser.
 CORRUPTION_ERRORS = (
     ValueError,
@@ -58,7 +58,7 @@ CORRUPTION_ERRORS = (
 
 
 class ShardVideo:
-    """A video in a shard or in an unpacked file. The shard's entry is restored from the catalog's when it is needed."""
+    """A video in a shard or in an unpacked file. Its `ShardEntry` is restored from the catalog on first use."""
 
     def __init__(self, file: str, listed: CatalogEntry) -> None:
         self.file = file
@@ -182,8 +182,8 @@ class ShardedDataset:
             return self.load_by_name(video.entry.name, video.entry.metadata, verify=verify)
 
     def load_by_name(self, name: str, metadata: OutputMetadata, *, verify: bool = False) -> Features:
-        """Read a video wherever it is now. Raises OutputError if its name has other features than `metadata`."""
-        for _ in range(2):  # it may have been packed since the last listing
+        """Read a video wherever it is now. Raises OutputError if the saved output no longer matches `metadata`."""
+        for _ in range(2):  # retry once, because the video may have been packed since the last listing
             video = self.find(name, metadata.provenance.feature)
             if video is not None and metadata.describes_same_values(video.entry.metadata):
                 with suppress(FileNotFoundError):
@@ -299,14 +299,17 @@ class ShardFiles:
         return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
 
     def _load_index(self, folder: OutputFolder, file: str) -> ListedShard | None:
+        """Return a shard's index from memory, the catalog or the file. Return None if the shard is damaged or gone."""
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
         key = folder.get_catalog_key(basename(file), is_immutable=True)
-        if key:  # a newer release may share the catalog, and read shards that this one cannot
+        if key:  # a newer release may share the catalog, and list shards that this release cannot read
             key = make_key(f"{key} {shard_index.SHARD_INDEX_VERSION}")
         header = self._catalog.shards.get(key)
-        if header is not None and (entries := self._catalog.get_entries(range(key, key + header.num_videos))):
-            return ListedShard(entries, header.replaces, header.is_outdated)
+        if header is not None:
+            entries = self._catalog.get_entries(range(key, key + header.num_videos))
+            if entries:
+                return ListedShard(entries, header.replaces, header.is_outdated)
         try:
             index = read_shard_index(self._storage, file, self._format)
         except FileNotFoundError:  # just replaced
@@ -352,26 +355,22 @@ class ShardFiles:
         with self._read_lock:
             try:
                 reader = self._get_reader(video.file)
-                if not video.is_packed and entry.id not in reader.index:  # unlike shards, such files are rewritten
+                if not video.is_packed and entry.id not in reader.index:  # the unpacked file has been rewritten
                     raise FileNotFoundError(video.file)
                 arrays = reader.read_video(entry.key, video.start, entry.metadata.num_steps)
                 features = entry.to_features(arrays)
             except (VideoFeaturesError, FileNotFoundError):
                 raise
             except Exception as error:  # each library raises its own types
-                _close_readers(self._readers)  # the error may be kept for long, while another process repairs the file
+                _close_readers(self._readers)  # an open file could keep another process from repairing the shard
                 if video.is_packed and basename(video.file) not in self._storage.list_folder(self._folder):
                     raise FileNotFoundError(video.file) from error  # replaced after it was opened
                 cause = f"features cannot be read ({entry.key}: {format_exception(error)})"
                 if _is_corruption(error):
                     raise DamagedError.at(location, cause) from error
                 raise OutputError(f"{location}: {cause}") from error
-        if verify and entry.checksum:
-            checksum = checksum_features(features, entry.predictions)
-            if checksum != entry.checksum:
-                raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
-        if verify and checksum_texts(features.texts) != entry.texts_checksum:
-            raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
+        if verify:
+            _verify_checksums(features, entry, location)
         return features
 
     def _get_reader(self, file: str) -> ShardReader:
@@ -395,7 +394,7 @@ class ShardFiles:
 
     @classmethod
     def _close_in_all_instances(cls, file: str) -> None:
-        """Windows cannot remove or rename an open file. Shard names are unique, whatever an instance's root is."""
+        """Close a shard everywhere, because Windows cannot remove or rename an open file. Shard names are unique."""
         for reference in cls._instances.valuerefs():  # a copy, since other threads may add instances
             shards = reference()
             if shards is not None and basename(file) in map(basename, list(shards._readers)):
@@ -407,13 +406,22 @@ class ShardFiles:
             _close_readers(self._readers)
 
 
+def _verify_checksums(features: Features, entry: ShardEntry, location: str) -> None:
+    if entry.checksum:
+        checksum = checksum_features(features, entry.predictions)
+        if checksum != entry.checksum:
+            raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
+    if checksum_texts(features.texts) != entry.texts_checksum:
+        raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
+
+
 def _close_readers(readers: dict[str, ShardReader]) -> None:
     while readers:
         readers.popitem()[1].close()
 
 
 def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
-    """Open a shard. A damaged one is closed at once, since Windows cannot rename it while it is open."""
+    """Open a shard. A damaged shard is closed at once, since Windows cannot rename it while it is open."""
     with ExitStack() as on_error:
         reader = format.open(on_error.enter_context(storage.open(file)))
         on_error.pop_all()

@@ -38,7 +38,7 @@ class DatasetSink:
         {root}/{feature}/{model}/unpacked/parquet/{name}_{feature}.safetensors   a video that is not packed yet
 
     An interruption therefore costs at most the video in progress. With `save_lance`, both are in
-    `{feature}.lance/data`. The keyword arguments are those of `FileSink`.
+    `{feature}.lance/data`. The keyword arguments are the same as for `FileSink`.
     """
 
     def __init__(
@@ -162,9 +162,10 @@ class DatasetSink:
 
     @contextmanager
     def _keeping_one_schema(self, video: ShardVideo) -> Iterator[None]:
-        """Raise OutputError unless the video that the block writes has the shapes of the others in its table.
+        """Raise OutputError unless the video written in this block has the same shapes as the rest of the dataset.
 
-        Two workers may write the first videos at once. Each looks again afterwards, so at least one sees the other.
+        Two workers may write a dataset's first videos at the same time. Each worker therefore checks again after
+        writing, so that at least one worker sees the other's video.
         """
         entry = video.entry
         if not self.format.has_schema or not entry.metadata.may_vary_in_shape:
@@ -185,7 +186,7 @@ class DatasetSink:
             self._first_entries[key] = entry
 
     def _iter_table_entries(self, provenance: Provenance) -> Iterator[ShardEntry]:
-        """Yield the unpacked videos, and one that is packed."""
+        """Yield the entries whose schema a new video must match: all unpacked videos, and one packed video."""
         fingerprint = provenance.get_fingerprint()
 
         def stays_in_table(entry: ShardEntry) -> bool:  # without a manifest, `overwrite` can change the schema
@@ -210,7 +211,7 @@ class DatasetSink:
         dataset = self.get_dataset(provenance)
         try:
             video = dataset.find(name, provenance.feature)
-        except (OutputError, OSError):  # `find` reports it
+        except (OutputError, OSError):  # a later call of `find` reports the error
             return None
         if video is None or video.has_predictions:
             return None

@@ -26,7 +26,7 @@ from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
 
-MAX_SHARD_BYTES = 1 << 28  # a single video may exceed it
+MAX_SHARD_BYTES = 1 << 28  # a shard with a single video may be larger
 MAX_SHARD_VIDEOS = 10_000
 MAX_SHARD_PREDICTIONS_BYTES = 1 << 24  # predictions are in the header, which readers limit to 100 MB
 VIDEO_OVERHEAD_BYTES = 1 << 14  # an upper bound on what a format adds per video
@@ -99,20 +99,20 @@ class Packer:
             raise WriteError(f"{location}: cannot be removed; check its permissions, and close programs that read it")
 
     def _find_unchanged(self, entries: Collection[ShardEntry]) -> list[ShardVideo]:
-        """Return the videos of those entries that are still the latest under their names."""
+        """Return the videos of these entries, except for videos that have been rewritten or removed since."""
         ids = {entry.id for entry in entries}
         latest = (self._dataset.find(entry.name, self._feature) for entry in entries)
         return [video for video in latest if video is not None and video.entry.id in ids]
 
     def _finish_previous_call(self) -> None:
-        """It may have been interrupted before its commit, or before it removed the shards that it replaced."""
+        """Complete an interrupted `pack` or `drop`: update the manifest, and remove the replaced shards."""
         self._shards.refresh()
         self._commit()
         for file in self._shards.list_replaced():
             self._shards.remove(file)
 
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
-        """Yield the unpacked videos, then remove the files of those that an interrupted call already packed."""
+        """Yield the unpacked videos, then remove the files of videos that an interrupted call already packed."""
         stats = self._dataset.list_unpacked()
         packed_ids = {video.listed.id for video in self._shards.iter_videos()}
         files = sorted(stats)
@@ -132,7 +132,7 @@ class Packer:
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
-        """Yield groups of as many videos as fit into a shard. If the format has a schema, a group shares it."""
+        """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too."""
         groups: dict[str, list[_UnpackedVideo]] = {}
         fill: dict[str, float] = {}  # the fraction of a shard that each group takes
         for item in self._iter_unpacked():
@@ -174,7 +174,7 @@ class Packer:
         if self._dataset.format.commit is None:
             return
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
-        if without and not files:  # a manifest needs a shard, so an empty dataset has none
+        if without and not files:  # a manifest cannot be empty, so delete the manifest along with the last shard
             root = posixpath.dirname(posixpath.dirname(without))
             data = f"{posixpath.dirname(without)}/"
             stats = self._storage.stat_files(root)
@@ -205,7 +205,7 @@ class Packer:
     def _find_stale_shards(
         self, outdated: Collection[str] = (), dropped: Collection[str] = ()
     ) -> dict[str, list[ShardVideo]]:
-        """Return `{shard: videos to keep}` for the shards with superseded or `dropped` videos, and `outdated` ones."""
+        """Return `{shard: videos to keep}` for shards that are `outdated` or hold superseded or `dropped` videos."""
         indexes = self._shards.get_current()
         latest: dict[str, list[ShardVideo]] = {file: [] for file in indexes}
         for video in self._shards.iter_videos():
@@ -222,7 +222,7 @@ class Packer:
             try:
                 self._rewrite(file, kept)
                 self._shards.remove(file)
-            except DamagedError:  # in a video that was not recomputed
+            except DamagedError:  # one of the videos to keep is damaged
                 self._rewrite(file, list(filter(self._is_readable, kept)))
                 self._shards.set_aside(file)
             self._shards.refresh()

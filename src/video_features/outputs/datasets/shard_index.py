@@ -117,7 +117,7 @@ class ShardIndex:
     """The videos of a shard, in storage order.
 
     Attributes:
-        replaces: The names of older shards in the same folder that this one supersedes. They are about to be removed.
+        replaces: The names of older shards in the same folder that this shard supersedes. They will be removed.
         is_outdated: See `ShardReader`.
     """
 

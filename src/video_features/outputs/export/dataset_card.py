@@ -1,11 +1,11 @@
-"""Renders the dataset card, and merges it into an existing one without losing manual edits.
+"""Renders the dataset card, and merges it into an existing card without losing manual edits.
 
 ---                                          front matter: our tag and configs are merged in
 tags: [video_features]
 ---
 # Title, manual text                         kept
 <!-- video-features push: begin HASH … -->
-The generated description                    replaced; kept below the new one if it no longer matches HASH
+The generated description                    replaced; kept below the new text if it no longer matches HASH
 <!-- video-features push: end -->
 """
 
@@ -63,7 +63,7 @@ for features in iter_features("FOLDER"):  # to which you have downloaded this da
 class FeatureGroup:
     """The outputs of one feature with the same settings and weights.
 
-    `files` are relative to the uploaded folder, and `shapes` are those of one time step.
+    `files` are relative to the uploaded folder, and `shapes` has the shape of one time step for each array.
     """
 
     provenance: Provenance
@@ -150,10 +150,10 @@ def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: s
         log.warning(
             "%s: %s: %s; %s", folder, cause, ", ".join(unreadable), suggest_conversion(folder, "parquet", target)
         )
-    titles = Counter(title for title, _ in tables.values())
-    numbered = [
-        title if titles[title] == 1 else f"{title} {number}" for number, (title, _) in enumerate(tables.values(), 1)
-    ]
+    title_counts = Counter(title for title, _ in tables.values())
+    numbered = []
+    for number, (title, _) in enumerate(tables.values(), 1):
+        numbered.append(title if title_counts[title] == 1 else f"{title} {number}")
     files = (list(dict.fromkeys(names)) for _, names in tables.values())
     return dict(zip(_make_config_names(numbered), files, strict=True))
 
@@ -198,18 +198,21 @@ def _hash_words(text: str) -> str:
 
 
 def _replace_description(text: str, new: str) -> str:
-    """Put the description of the card `new` into `text`. The old one is removed only if it still has its hash."""
+    """Put the description of the card `new` into `text`. The old description is removed unless it was edited."""
     begin = MARKER_PATTERN.search(text)
     if begin is None:
         return text + new.removeprefix(new.splitlines()[0])  # without the title
     rest = text[begin.end() :]
-    ends = (line.end() for line in re.finditer("\n", rest))  # the end marker may have been deleted
-    end = next((end for end in ends if _hash_words(rest[:end]) == begin[1]), 0)
-    return text[: begin.start()] + new[new.index("<!--") :] + MARKER_PATTERN.sub("", rest[end:])
+    # The end marker may have been deleted, so find the end of the old description by its hash.
+    old_hash = begin[1]
+    line_ends = (line.end() for line in re.finditer("\n", rest))
+    old_length = next((end for end in line_ends if _hash_words(rest[:end]) == old_hash), 0)
+    new_description = new[new.index("<!--") :]
+    return text[: begin.start()] + new_description + MARKER_PATTERN.sub("", rest[old_length:])
 
 
 def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles: list[str]) -> list[Any]:
-    """Combine the configs, dropping those that a previous push wrote for the same titles.
+    """Combine existing and generated configs, dropping the configs that a previous push wrote for the same titles.
 
     Other configs of previous pushes get valid names, since one invalid name keeps the entire dataset from loading.
     """
@@ -220,9 +223,10 @@ def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles:
         fields = config if isinstance(config, dict) else {}
         name = INVALID_CONFIG_CHARS.sub("_", str(fields.get("config_name")))
         files = [str(file) for file in _ensure_list(fields.get("data_files"))]
+        is_from_push = bool(files) and all(map(PUSHED_FILE_PATTERN.fullmatch, files))
         if name in new:
             configs.append({**fields, **new.pop(name)})
-        elif not files or not all(map(PUSHED_FILE_PATTERN.fullmatch, files)):
+        elif not is_from_push:
             configs.append(config)
         elif not replaced.fullmatch(name):
             configs.append({**fields, "config_name": name})

@@ -42,7 +42,7 @@ class HubDataset:
         _with_retries(partial(self._hub.create_repo, repo_id, repo_type="dataset", private=True, exist_ok=True))
 
     def upload(self, folder: Path, names: list[str]) -> None:
-        """Upload files. The Hub skips those it already has, so an interrupted upload resumes."""
+        """Upload files. The Hub skips files that it already has, so an interrupted upload resumes."""
         for start in range(0, len(names), FILES_PER_COMMIT):
             batch = names[start : start + FILES_PER_COMMIT]
             self._commit({name: folder / name for name in batch}, FILES_MESSAGE)
@@ -73,7 +73,7 @@ class HubDataset:
 
 
 def check_hub_limits(folder: Path, names: list[str], *, pack_as: str, target: str) -> None:
-    """Raise OutputError if the files `names` exceed a hard limit, and warn if they exceed a recommended one.
+    """Raise OutputError if the files `names` exceed a hard limit, and warn if they exceed a recommended limit.
 
     The messages suggest converting to the dataset format `pack_as`, and pushing that to `target`.
     """

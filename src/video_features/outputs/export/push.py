@@ -41,7 +41,7 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     Args:
         folder: The output folder of a run. It must be local.
         target: `hf://datasets/OWNER/NAME`. If the dataset does not exist, it is created as private.
-        dry_run: Do not connect to the Hub. The returned card is then the one for a new dataset.
+        dry_run: Do not connect to the Hub. The returned card is then generated as for a new dataset.
 
     Returns:
         The text of the dataset card (README.md), and the names of the uploaded files.
@@ -81,13 +81,13 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
 
 
 def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
-    """Upload the files, then the card that refers to them. Returns the card, merged with the existing one."""
+    """Upload the files, then the card that refers to them. Returns the card, merged with the existing card."""
     url = f"hf://datasets/{repo_id}"
     try:
         dataset = HubDataset(repo_id)
         merge_cards(dataset.read_card(), card)  # fail before uploading anything
         dataset.upload(folder, names)
-        card = merge_cards(dataset.read_card(), card)  # it may have been edited during an upload of hours
+        card = merge_cards(dataset.read_card(), card)  # the card may have been edited during a long upload
         dataset.write_card(card)
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         cause = f"expected README.md in UTF-8, with metadata in YAML ({one_line_message(error)})"
@@ -114,9 +114,12 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
         key = provenance.feature, provenance.get_fingerprint()
         group = groups.setdefault(key, FeatureGroup(provenance))
         group.files.update((Path(file).relative_to(folder).as_posix(), None) for file in output.files)
-        if output in former or (key, index.get_video(output)) in counted:  # in another format or layout
+        if output in former:
             continue
-        counted.add((key, index.get_video(output)))
+        video = index.get_video(output)
+        if (key, video) in counted:  # the same output in another format or layout
+            continue
+        counted.add((key, video))
         group.num_videos += 1
         group.num_steps += metadata.num_steps if metadata.shapes else 0
         group.shapes = {name: shape[1:] for name, shape in metadata.shapes.items()}

@@ -35,13 +35,16 @@ Per = Literal["shot", "sentence", "word"]
 TABLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("edl", "otio")
 SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
 TIMELINE_TITLES = {"edl": b"TITLE: video_features", "otio": b'"name": "video_features"'}
-TITLE_BYTES = 1024  # the title is within the first of these
+TITLE_BYTES = 1024  # the title is within this many bytes of the file's start
 SPEECH_COLUMNS = {"text": str, "probability": float}
 
 
 @dataclass(frozen=True)
 class _Unit:
-    """What one row is. `name` is also the stem of its table, and `iter_rows` takes the video's path and features."""
+    """What one row of an export stands for: a shot, a sentence, a word or a subtitle cue.
+
+    `name` is also the stem of the table's file. `iter_rows` takes the video's path and its features.
+    """
 
     name: str
     feature: str
@@ -94,26 +97,31 @@ def export_segments(
     features = list(dict.fromkeys(unit.feature for unit in units))
     outputs = [output for output in outputs if output.feature in features]
     if not outputs:
-        what = format if per is None else f"{format} per {per}"
-        hints = []
-        if format in TIMELINE_FORMATS and per is None:
-            hints.append(Hint("for spoken sentences, add {per}", per="sentence"))
-        raise SettingsError(
-            f"{what} is a format for {' or '.join(features)}, and the folder has no such outputs: "
-            f"`video-features extract {features[0]}` computes them",
-            hints=hints,
-        )
+        raise _nothing_to_export_error(format, per, features)
     _check_single_transcripts(outputs)
     sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
     folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, sources=sources))
     if format in TABLE_FORMATS:
-        units = [unit for unit in units if any(output.feature == unit.feature for output in outputs)]
+        saved_features = {output.feature for output in outputs}
+        units = [unit for unit in units if unit.feature in saved_features]
         folder.check(*(f"{unit.name}.{format}" for unit in units))
         return _write_tables(outputs, units, format, folder)
     write = folder.write_bytes
     if format in SUBTITLE_FORMATS:
         write = partial(_write_subtitles, folder.storage, guard, overwrite=overwrite)
     return _write_video_files(outputs, units[0], format, folder.storage, write)
+
+
+def _nothing_to_export_error(format: str, per: str | None, features: list[str]) -> SettingsError:
+    requested = format if per is None else f"{format} per {per}"
+    hints = []
+    if format in TIMELINE_FORMATS and per is None:
+        hints.append(Hint("for spoken sentences, add {per}", per="sentence"))
+    return SettingsError(
+        f"{requested} is a format for {' or '.join(features)}, and the folder has no such outputs: "
+        f"`video-features extract {features[0]}` computes them",
+        hints=hints,
+    )
 
 
 def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> bool:
@@ -179,7 +187,7 @@ def _write_video_files(
         rows = _load_rows(group, unit, errors)
         files: dict[str, bytes] = {}
         try:
-            if len(errors) < len(group):
+            if len(errors) < len(group):  # at least one output was readable
                 files = _render_files(name, rows, format)
             for file, content in files.items():
                 write(file, content)

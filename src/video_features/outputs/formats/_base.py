@@ -167,7 +167,7 @@ def _get_format_modules() -> dict[str, str]:
 
 
 def _get_readable_formats() -> dict[str, str]:
-    """Return `{module: name}` of all formats, including built-in ones that a plug-in shadows."""
+    """Return `{module: name}` of all formats, including built-in formats that a plug-in shadows."""
     return {module: name for name, module in (*_get_builtin_formats().items(), *_get_format_modules().items())}
 
 
@@ -218,7 +218,7 @@ def find_format(on_extraction: str) -> Format | DatasetFormat:
 
 
 def list_array_formats() -> list[Format]:
-    """Return all formats with files per video that can be imported. A plug-in keeps a suffix that a bundle has too."""
+    """Return all importable formats with files per video. A plug-in wins over a bundle format with the same suffix."""
     formats = []
     for module, name in _get_readable_formats().items():
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:

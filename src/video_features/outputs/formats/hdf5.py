@@ -20,7 +20,7 @@ from ...results import TEXTS_KEY
 from ._base import DatasetFormat, ShardReader, VideoArrays
 
 VIDEOS_GROUP = "videos"
-INDEX_DATASET = "video_features"  # not an attribute, as those are limited to 64 kB
+INDEX_DATASET = "video_features"  # not an attribute, because attributes are limited to 64 kB
 STRING_TYPE = h5t.py_create(h5py.string_dtype(), logical=True)
 SCALAR_SPACE = h5s.create(h5s.SCALAR)
 LINK_PROPS = h5p.create(h5p.LINK_CREATE)
@@ -47,7 +47,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
                 _add_attribute(group, key, getattr(video, key))
 
 
-# For small arrays, the low-level API is twice as fast as h5py's high-level one.
+# For small arrays, the low-level API is twice as fast as h5py's high-level API.
 def _add_dataset(group: h5g.GroupID, name: str, array: npt.NDArray[Any]) -> None:
     space = h5s.create_simple(array.shape)
     dataset = h5d.create(group, name.encode(), h5t.py_create(array.dtype), space, DATASET_PROPS)
@@ -60,7 +60,7 @@ def _add_attribute(group: h5g.GroupID, name: str, text: str) -> None:
 
 
 def _escape_group_name(name: str) -> str:
-    """Escape `/`, or the group of the video `a/clip` would be nested in that of `a`."""
+    """Escape `/`, or the group of the video `a/clip` would be nested in the group of the video `a`."""
     return name.replace("%", "%25").replace("/", "%2F")
 
 

@@ -19,7 +19,7 @@ ALLOWED_GLOBALS = {
     *((f"numpy.{core}.numeric", "_frombuffer") for core in ("core", "_core")),
     ("_codecs", "encode"),
 }
-PROTOCOL = 4  # Python 3.4 and later; the first for more than 4 GB
+PROTOCOL = 4  # the oldest protocol that supports objects larger than 4 GB
 MIN_SKIPPED_BYTES = 1 << 16
 
 
@@ -40,13 +40,13 @@ def load(file: IO[bytes]) -> npt.NDArray[np.generic]:
 
 
 class _PortableArray:
-    """Is unpickled as a plain array by every NumPy. NumPy 2's own pickles need `numpy._core`, which is new in 1.26."""
+    """Unpickles as a plain array in any NumPy version. NumPy 2's own pickles need `numpy._core`, added in 1.26."""
 
     def __init__(self, array: npt.NDArray[Any]) -> None:
         self._array = np.asarray(array)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        state = self._array.__reduce__()[2]  # shape, dtype and data, which replace those of an empty array
+        state = self._array.__reduce__()[2]  # shape, dtype and data, which unpickling assigns to an empty array
         return np.ndarray, (0,), state
 
 

@@ -31,7 +31,7 @@ def load_all(file: IO[bytes]) -> dict[str, npt.NDArray[Any]]:
 
 
 def probe(file: IO[bytes]) -> None:
-    """Raise an error if the file is truncated. An intact one of ours needs no import of PyTorch."""
+    """Raise an error if the file is truncated. PyTorch is imported only if the file is not a valid ZIP archive."""
     if not zipfile.is_zipfile(file):
         file.seek(0)
         _load(file)

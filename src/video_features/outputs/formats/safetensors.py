@@ -98,7 +98,7 @@ class SafetensorsReader(ShardReader):
         return videos
 
     def _read(self, dtype: str, shape: list[int], data_offsets: list[int]) -> npt.NDArray[Any]:
-        """Read the array that a header entry describes. A large one in a local file is memory-mapped."""
+        """Read the array that a header entry describes. A large array in a local file is memory-mapped."""
         start = self._data_offset + data_offsets[0]
         size = data_offsets[1] - data_offsets[0]
         if size >= MIN_MAPPED_BYTES and isinstance(self._file, io.BufferedReader):

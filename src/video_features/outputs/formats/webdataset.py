@@ -104,7 +104,7 @@ class WebDatasetReader(ShardReader):
             if member.name.endswith((".npy", f".{TEXTS_KEY}.json")):
                 folder, _, name = member.name.rpartition("/")
                 stem = name.partition(".")[0]
-                key = f"{folder}/{stem}" if folder and stem else folder or stem
+                key = "/".join(part for part in (folder, stem) if part)
                 members[key].append(member)
         return members
 

@@ -32,7 +32,7 @@ class SegmentRow:
         start_seconds: The start of the range. None is the start of the video.
         end_seconds: The end of the range, exclusive. None is the end of the video.
         columns: The further columns, as `{name: value}`.
-        fps: The frame rate of the source, if the times are those of its frames. CSV then has milliseconds.
+        fps: The frame rate of the source, if the times are frame timestamps. CSV then rounds them to milliseconds.
         written_as: The original text of cells that were read as numbers, booleans or None, such as `0.10` or `NA`.
             CSV keeps it.
     """
@@ -80,7 +80,7 @@ class Header:
         return {**dict(zip(self.range_names, (str, float, float), strict=True)), **self.columns}
 
     def to_dict(self, row: SegmentRow) -> dict[str, Any]:
-        """Return a row's cells as plain Python values, with None for missing ones."""
+        """Return a row's cells as plain Python values, with None for missing cells."""
         values = [row.path, row.start_seconds, row.end_seconds, *map(row.columns.get, self.columns)]
         return dict(zip([*self.range_names, *self.columns], map(_to_builtin, values), strict=True))
 

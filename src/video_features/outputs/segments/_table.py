@@ -27,7 +27,7 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 
 if TYPE_CHECKING:
     import pandas as pd
-    from typing_extensions import Self, TypeVar  # that of `typing` has no default before Python 3.13
+    from typing_extensions import Self, TypeVar  # `typing.TypeVar` has no default before Python 3.13
 
     Row = TypeVar("Row", bound=SegmentRow, default=SegmentRow, covariant=True)
 else:
@@ -135,7 +135,7 @@ def list_segment_formats() -> list[str]:
 
 
 def check_segment_path(location: str | os.PathLike[str]) -> None:
-    """Raise SettingsError if the suffix is not that of a usable format, before any work is done."""
+    """Raise SettingsError unless the suffix selects a usable format. Call this before any expensive work."""
     _load_format(_get_format(location))
 
 
@@ -159,7 +159,7 @@ def write_segments(
     """Stream rows into a new file, such as the temporary file of a guarded write.
 
     Args:
-        columns: The further columns, optionally with their types. By default, those of the first row.
+        columns: The further columns, optionally with their types. By default, the first row's columns.
         format: By default, the suffix of the path.
         range_names: What the path, the start and the end are called.
     """
@@ -211,7 +211,7 @@ def _format_cell(value: object) -> str:
 def _with_header(
     rows: Iterable[SegmentRow], columns: Columns, range_names: tuple[str, str, str]
 ) -> tuple[Iterable[SegmentRow], Header]:
-    """Return the rows, unconsumed, and their header. Without `columns`, it has those of the first row."""
+    """Return the rows, unconsumed, and their header. Without `columns`, the header has the first row's columns."""
     rest = iter(rows)
     first = list(islice(rest, 1))
     if not columns and first:

@@ -25,7 +25,7 @@ MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 DATE = rf"(?=.*\d)[\d\s./-]*{MONTH}[\d\s.,/-]*"
 ERROR = r"#(n/a|name\?|div/0!|null!|num!|ref!|value!)"
 VALUE = re.compile(rf"'*({NUMERIC}|{DATE}|{ERROR}|true|false)", re.IGNORECASE)
-# A sign also starts dialogue and list items, such as `- Hello`. It only computes something if one of these follows.
+# A sign also starts dialogue and list items, such as `- Hello`. It is a formula only before these two patterns.
 CALL_OR_LINK = r".*([=+*^&|]|\w\s*[(\uff08]|![\w$]).*"
 ARITHMETIC = r"(?![\d\s.]*$)(?=.*\d)(\$?[a-z]{1,3}\$?(?=\d)|[\d\s.()/:%-])+"  # of numbers and cells
 ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", re.DOTALL | re.IGNORECASE)

@@ -45,11 +45,12 @@ def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
     position = 0  # in frames, on the edited timeline
     for edit in edits:
         start = edit.media.timecode or Timecode()
-        start = start._replace(frames=start.frames * base // max(1, round(edit.fps or fps)))
+        source_base = max(1, round(edit.fps or fps))
+        start = start._replace(frames=start.frames * base // source_base)  # convert to the timeline's rate
         origin = start.to_frames(base)
         first, stop = edit.to_frame_range(fps)
         source = [Timecode.from_frames(origin + k, base, is_drop_frame=start.is_drop_frame) for k in (first, stop)]
-        if not position:
+        if position == 0:  # the first event decides for the whole timeline
             is_record_drop_frame = start.is_drop_frame
         end = position + stop - first
         # "Record" is the EDL term for the position on the edited timeline.
@@ -57,7 +58,7 @@ def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
         lines = [
             f"AX       V     C        {' '.join(map(str, source + record))}",
             f"* FROM CLIP NAME: {' '.join(edit.pure_path.name.split())}",
-            # With these, `read_list` needs neither the file nor a setting.
+            # These comments let `read_list` read the EDL back without opening the video or being given its rate.
             f"* SOURCE FILE: {edit.path}",
             f"* FRAME RATE: {fps}",
         ]

@@ -25,12 +25,16 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     track = schema.Track()
     edits = to_edits(rows)
     # The last segment may end after the declared duration, and a missing file declares none.
-    stops = dict(sorted((edit.path, edit.to_frame_range(edit.fps or DEFAULT_FPS)[1]) for edit in edits))
+    last_stops: dict[str, int] = {}
+    for edit in edits:
+        _, stop = edit.to_frame_range(edit.fps or DEFAULT_FPS)
+        last_stops[edit.path] = max(stop, last_stops.get(edit.path, stop))
     for edit in edits:
         fps = edit.fps or DEFAULT_FPS
         origin = (edit.media.timecode or Timecode()).to_frames(max(1, round(fps)))
         first, stop = edit.to_frame_range(fps)
-        available = time_range(origin, max(stops[edit.path], round((edit.media.seconds or 0) * fps)), fps)
+        declared_frames = round((edit.media.seconds or 0) * fps)
+        available = time_range(origin, max(last_stops[edit.path], declared_frames), fps)
         reference = schema.ExternalReference(_to_file_url(edit), available)
         name = escape_unprintable(edit.pure_path.name)
         track.append(schema.Clip(name, reference, time_range(origin + first, stop - first, fps)))

@@ -43,7 +43,7 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
 
 def _to_record(row: SegmentRow, header: Header) -> dict[str, Any]:
-    """Parquet strings must be UTF-8, unlike file names. Its floats may be infinite, unlike those of JSON."""
+    """Return a row's cells for Parquet: keep infinite floats, and escape file names that are not valid UTF-8."""
     record = header.to_dict(row)
     for name, value in row.columns.items():
         if name in record and isinstance(value, float) and math.isinf(value):
