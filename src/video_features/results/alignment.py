@@ -42,7 +42,7 @@ def align(
     method: Method = "mean",
     missing: Missing = "error",
 ) -> Features[Array]:
-    """Put several features of one video on one time grid, such as those of its frames and its audio.
+    """Put several features of one video on one time grid, such as its frame and audio embeddings.
 
     A feature covers a cell of the grid if one of its time steps overlaps the cell, however briefly. Features that
     already have the same time steps need no `step_seconds`, `steps` or `like`, and keep their values.
@@ -54,18 +54,18 @@ def align(
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
         steps: Divide that time into this many equal cells. Each gets the plain mean of the time steps that start in it,
-            or else the latest one that reaches into it. Unlike in `extract`, the mean is never normalized again.
+            or else the latest step that reaches into it. Unlike in `extract`, the mean is never normalized again.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
             Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
-            and does not normalize the result. "nearest" takes the one whose center is closest to the cell's, and the
-            earlier one in a tie; with `keyframes` or `min_change`, the one that covers the cell's center.
+            and does not normalize the result. "nearest" takes the step whose center is closest to the cell's, and the
+            earlier step in a tie; with `keyframes` or `min_change`, the step that covers the cell's center.
         missing: What to do with a cell that a feature does not cover, because it ends earlier or has a gap: raise an
             "error", "drop" the cell from all features, fill it with "nan", or repeat the "nearest" time step.
 
     Returns:
         Features with one time step per cell, and float32 `values` by name. A feature with several arrays has several
-        keys, such as `i3d_rgb` and `i3d_flow`. The values are tensors if those of the first feature are.
+        keys, such as `i3d_rgb` and `i3d_flow`. The values are tensors if the first feature has tensors.
 
     Raises:
         SettingsError: An argument is invalid, the features are of different videos or lack timestamps, an outcome has
@@ -81,7 +81,7 @@ def align(
     _check_choice("missing", missing, get_args(Missing))
     named = _name_features(features)
     like = None if like is None else _resolve_like(named, like)
-    on_grid = {like}  # these keep their values: resampling would mix time steps that overlap each other
+    on_grid = {like}  # these features keep their values: resampling would mix time steps that overlap each other
     if (step_seconds, steps, like) == (None, None, None):
         _check_same_steps(named)
         like = next(iter(named))
@@ -93,43 +93,92 @@ def align(
         for name, item in named.items()
         if name not in on_grid
     }
+    kept_cells = _select_cells(named, resamplers, missing, start_seconds, end_seconds)
+    values = _resample_arrays(named, resamplers, kept_cells, method, missing)
 
+    first = next(iter(named.values()))
+    arrays = LazyArrays.wrap(first.values).with_arrays(values)
+    arrays.aliases = _get_legacy_keys(named, values)
+    grid_texts = None if like is None else named[like].texts
+    return Features(
+        values=cast("Mapping[str, Array]", arrays),
+        start_seconds=start_seconds[kept_cells],
+        end_seconds=end_seconds[kept_cells],
+        fps=fps,
+        record=_merge_metadata(named, values),
+        texts=None if grid_texts is None else [grid_texts[cell] for cell in kept_cells],
+        output_name=first.name,
+        warnings=tuple(dict.fromkeys(warning for item in named.values() for warning in item.warnings)),
+    )
+
+
+def _select_cells(
+    named: dict[str, Features],
+    resamplers: dict[str, _Resampler],
+    missing: Missing,
+    start_seconds: Times,
+    end_seconds: Times,
+) -> npt.NDArray[np.intp]:
+    """Return the indices of the grid cells to keep. Raises SettingsError if an uncovered cell cannot be filled."""
     keep = np.ones(len(start_seconds), bool)
     for name, resampler in resamplers.items():
         if missing == "drop":
             keep &= resampler.is_covered
-        elif not resampler.is_covered.all() and (missing == "error" or (missing == "nearest" and not named[name])):
-            raise _make_uncovered_error(name, named[name], ~resampler.is_covered, start_seconds, end_seconds)
-    kept = np.flatnonzero(keep)
+        elif not resampler.is_covered.all():
+            can_fill = missing == "nan" or (missing == "nearest" and len(named[name]) > 0)
+            if not can_fill:
+                raise _make_uncovered_error(name, named[name], ~resampler.is_covered, start_seconds, end_seconds)
+    return np.flatnonzero(keep)
 
+
+def _resample_arrays(
+    named: dict[str, Features],
+    resamplers: dict[str, _Resampler],
+    cells: npt.NDArray[np.intp],
+    method: Method,
+    missing: Missing,
+) -> dict[str, npt.NDArray[np.float32]]:
+    """Return all arrays with one row per grid cell. A feature without a resampler is already on the grid."""
     values = {}
-    aliases = {}
-    all_features = [item.feature for item in named.values()]
-    for name, item in named.items():
-        for key in item.values:
-            array = item.read_float32(key)
-            aligned = array[kept] if name in on_grid else resamplers[name].resample(array, kept, method, missing)
-            aligned_key = name if len(item.values) == 1 else f"{name}_{key}"
+    for name, features in named.items():
+        resampler = resamplers.get(name)
+        for key in features.values:
+            array = features.read_float32(key)
+            aligned_key = _get_aligned_key(name, features, key)
             if aligned_key in values:
                 raise SettingsError(f"two arrays would have the key {aligned_key!r}; choose other names in the dict")
-            values[aligned_key] = aligned
-            if name == item.extractor_name and all_features.count(item.feature) == 1:
-                aliases[item.feature + aligned_key.removeprefix(name)] = aligned_key  # the released key
+            if resampler is None:
+                values[aligned_key] = array[cells]
+            else:
+                values[aligned_key] = resampler.resample(array, cells, method, missing)
+    return values
 
-    first = next(iter(named.values()))
-    record = {
-        "feature": ",".join(all_features),
-        "source": next((item.record["source"] for item in named.values() if item.source), {}),
+
+def _get_aligned_key(name: str, features: Features, key: str) -> str:
+    """Return an array's key in the result: `clip`, or `i3d_rgb` if the feature has several arrays."""
+    return name if len(features.values) == 1 else f"{name}_{key}"
+
+
+def _get_legacy_keys(named: dict[str, Features], values: Mapping[str, object]) -> dict[str, str]:
+    """Return aliases such as `{"hf_image": "siglip"}`, because older releases named each array after its feature."""
+    aliases = {}
+    feature_names = [features.feature for features in named.values()]
+    for name, features in named.items():
+        if name != features.extractor_name or feature_names.count(features.feature) > 1:
+            continue
+        for key in features.values:
+            legacy_key = _get_aligned_key(features.feature, features, key)
+            if legacy_key not in values:
+                aliases[legacy_key] = _get_aligned_key(name, features, key)
+    return aliases
+
+
+def _merge_metadata(named: dict[str, Features], values: Mapping[str, npt.NDArray[np.float32]]) -> dict[str, Any]:
+    return {
+        "feature": ",".join(features.feature for features in named.values()),
+        "source": next((features.record["source"] for features in named.values() if features.source), {}),
         "shapes": {key: list(array.shape) for key, array in values.items()},
     }
-    arrays = LazyArrays.wrap(first.values).with_arrays(values)
-    arrays.aliases = {alias: key for alias, key in aliases.items() if alias not in values}
-    grid_texts = None if like is None else named[like].texts
-    texts = None if grid_texts is None else [grid_texts[index] for index in kept]
-    times = start_seconds[kept], end_seconds[kept]
-    warnings = tuple(dict.fromkeys(warning for item in named.values() for warning in item.warnings))
-    aligned_values = cast("Mapping[str, Array]", arrays)
-    return Features(aligned_values, *times, fps, record=record, texts=texts, output_name=first.name, warnings=warnings)
 
 
 class _Resampler:
@@ -148,7 +197,7 @@ class _Resampler:
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
         self._has_uneven_steps = has_uneven_steps(features.record.get("settings", {}))
         self._latest_ends = np.maximum.accumulate(self._ends)
-        # The steps before `first` end before the cell, and those from `stop` on start after it.
+        # The steps before `first` end before the cell, and the steps from `stop` on start after it.
         self._first = np.searchsorted(self._latest_ends, cell_starts, "right")
         self._stop = np.searchsorted(self._starts, cell_ends, "left")
         self.is_covered = self._first < self._stop
@@ -156,7 +205,7 @@ class _Resampler:
     def resample(
         self, array: npt.NDArray[np.float32], cells: npt.NDArray[np.intp], method: Method, missing: Missing
     ) -> npt.NDArray[np.float32]:
-        """Turn (N, …) embeddings into one for each of the `cells`."""
+        """Reduce (N, …) embeddings to one embedding for each of the `cells`."""
         result = np.full((len(cells), *array.shape[1:]), np.nan, np.float32)
         for row, cell in enumerate(cells):
             start, end = self._cell_starts[cell], self._cell_ends[cell]
@@ -166,10 +215,7 @@ class _Resampler:
                 if missing == "nearest":
                     result[row] = array[self._order[self._find_neighbor(cell)]]
             elif method == "nearest":
-                distances = np.abs(self._starts[steps] + self._ends[steps] - start - end)
-                if self._has_uneven_steps:  # measure from the edges, as the center of a long step may be far away
-                    distances -= self._ends[steps] - self._starts[steps]
-                result[row] = array[self._order[steps[distances.argmin()]]]
+                result[row] = array[self._order[self._find_nearest(steps, start, end)]]
             elif self._by_start:
                 result[row] = array[self._order[self._find_starting(steps, start, end)]].mean(axis=0, dtype=np.float64)
             else:
@@ -177,8 +223,15 @@ class _Resampler:
                 result[row] = np.einsum("n,n...->...", overlaps / overlaps.sum(), array[self._order[steps]])
         return result
 
+    def _find_nearest(self, steps: npt.NDArray[np.intp], start: float, end: float) -> int:
+        """Among the steps that overlap a cell, return the step that is closest to the cell's center."""
+        distances = np.abs(self._starts[steps] + self._ends[steps] - start - end)  # twice the distance of the centers
+        if self._has_uneven_steps:  # measure from the edges, as the center of a long step may be far away
+            distances -= self._ends[steps] - self._starts[steps]
+        return int(steps[distances.argmin()])
+
     def _find_starting(self, steps: npt.NDArray[np.intp], start: float, end: float) -> npt.NDArray[np.intp]:
-        """Return those of a cell's overlapping steps that start in it, or else the latest one that began before it."""
+        """Return the overlapping steps that start inside a cell, or else the latest step that started before it."""
         starts = self._starts[steps].clip(0) + self._tolerance
         inside = steps[(start <= starts) & (starts < end)]
         if len(inside):
@@ -223,7 +276,7 @@ def _name_features(inputs: Iterable[object] | Mapping[str, object]) -> dict[str,
 
 
 def _get_default_name(features: Features, others: Iterable[Features]) -> str:
-    """Return the feature, or the model if the same feature occurs with another one."""
+    """Return the feature, or the model if the same feature also occurs with another model."""
     if any(other.feature == features.feature and other.model_name != features.model_name for other in others):
         return features.model_name
     return features.feature or next(iter(features.values))
@@ -267,8 +320,9 @@ def _are_rounded(starts: Times) -> bool:
 
 def _resolve_like(named: dict[str, Features], like: str) -> str:
     """Return the key in `named` that `like` selects."""
-    names = [name for name in named if name == like]
-    names = names or [name for name, item in named.items() if matches_selector(like, item.feature, item.model_name)]
+    if isinstance(like, str) and like in named:
+        return like
+    names = [name for name, item in named.items() if matches_selector(like, item.feature, item.model_name)]
     if len(names) != 1:
         raise SettingsError(f"like must be one of {', '.join(names or named)}, got {short_repr(like)}")
     return names[0]
@@ -284,6 +338,11 @@ def _make_grid(
         return named[like].start_seconds, named[like].end_seconds, named[like].fps
     if steps is not None:
         return _divide_equally(named, steps)
+    return _make_regular_grid(named, step_seconds)
+
+
+def _make_regular_grid(named: dict[str, Features], step_seconds: float | None) -> tuple[Times, Times, float]:
+    """Like `_make_grid`, for cells at multiples of `step_seconds` that cover all time steps."""
     if not isinstance(step_seconds, Real) or not MIN_STEP_SECONDS <= float(step_seconds) < math.inf:
         raise SettingsError(f"step_seconds must be a number from {MIN_STEP_SECONDS} up, got {short_repr(step_seconds)}")
     step = float(step_seconds)
@@ -295,7 +354,9 @@ def _make_grid(
         return np.zeros(0), np.zeros(0), 1 / step
     first = max(0, starts.min())  # audio may begin a few milliseconds before 0 s, which gets no cell of its own
     last = ends.max()
-    indices = np.arange(first / NANOSECONDS // step - 1, last / NANOSECONDS // step + 3)  # one to spare at each end
+    first_cell = first / NANOSECONDS // step - 1  # one spare cell at each end guards against rounding errors
+    last_cell = last / NANOSECONDS // step + 1
+    indices = np.arange(first_cell, last_cell + 2)  # n cells have n + 1 edges
     edges = np.rint(indices * step * NANOSECONDS)
     is_used = (edges[1:] > first) & (edges[:-1] < last)
     return edges[:-1][is_used] / NANOSECONDS, edges[1:][is_used] / NANOSECONDS, 1 / step

@@ -27,7 +27,7 @@ from .vectors import SPEECH, get_measurement
 if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.figure import Figure
-    from typing_extensions import TypeVar  # that of `typing` has no default before Python 3.13
+    from typing_extensions import TypeVar  # `typing.TypeVar` has no default before Python 3.13
 
     Array = TypeVar("Array", default=npt.NDArray[np.floating[Any]])
 else:
@@ -65,8 +65,8 @@ class Features(Generic[Array]):
         values: `{key: (N, …)}` as stored: float32 by default, and memory-mapped if loaded from `.npy` files. For a
             model with a single output, the key is the feature name.
         start_seconds: float64 (N,). The start of each step, from the start of the container. Without
-            `fps`, it is the presentation time of the step's first frame. With it, it is a point of the
-            sampling grid, and the frame is the one that FFmpeg's `fps` filter selects there.
+            `fps`, it is the presentation time of the step's first frame. With `fps`, it is a point of the
+            sampling grid, at which the frame is selected as by FFmpeg's `fps` filter.
         end_seconds: float64 (N,). The end of each step.
         fps: The rate of the sampled frames: the setting `fps`, or else the source's average rate. For audio, the number
             of steps per second.
@@ -133,7 +133,9 @@ class Features(Generic[Array]):
             return cast(Any, self.embeddings)[index]
         steps = np.arange(len(self))[index]
         features = self._take(list(self.values), steps.reshape(-1))
-        return features if steps.ndim else cast(Any, features.embeddings)[0]
+        if steps.ndim == 0:  # an integer index
+            return cast(Any, features.embeddings)[0]
+        return features
 
     items = _DictMethod()
     keys = _DictMethod()
@@ -149,7 +151,7 @@ class Features(Generic[Array]):
         if self is other:
             return True
         if not self._may_download and not other._may_download:
-            # A file was changed or removed.
+            # Reading fails if a file was changed or removed.
             with log_and_ignore(OutputError, log, "Comparing metadata in place of arrays"):
                 return _are_arrays_equal(self.arrays(), other.arrays())
         return bool(self.record) and self.record == other.record
@@ -253,7 +255,7 @@ class Features(Generic[Array]):
             start: In seconds, on the same timeline as `start_seconds`.
             end: In seconds, exclusive. `math.inf` is the end of the video.
             rule: "overlap" takes the steps that overlap the range, even partly. "midpoint" takes the same steps as
-                `table` and `classify`: those with their midpoint in the range, or else the step around it. For frames
+                `table` and `classify`: steps with their midpoint in the range, or else the step around it. For frames
                 that `keyframes`, `frame_step`, or `sampling` "first" or "linspace" chose, the step's start decides.
 
         Raises:
@@ -287,18 +289,17 @@ class Features(Generic[Array]):
 
     def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features[Array]:
         """Return some arrays at these time steps. Consecutive steps of a large file stay memory-mapped."""
-        is_consecutive = len(indices) and (np.diff(indices) == 1).all()
+        is_consecutive = len(indices) > 0 and (np.diff(indices) == 1).all()
         steps = slice(indices[0], indices[-1] + 1) if is_consecutive else indices
         values = LazyArrays.wrap(self.values)
         arrays = {key: values.read(key, steps) for key in keys}
-        predictions = {key: items for key, items in (self.predictions or {}).items() if key in keys}
         return Features(
             values=cast("Mapping[str, Array]", values.with_arrays(arrays)),
             start_seconds=self.start_seconds[steps],
             end_seconds=self.end_seconds[steps],
             fps=self.fps,
             padded_frames=None if self.padded_frames is None else self.padded_frames[steps],
-            predictions={key: [items[index] for index in indices] for key, items in predictions.items()} or None,
+            predictions=_take_predictions(self.predictions, keys, indices),
             record={**self.record, "shapes": {key: list(array.shape) for key, array in arrays.items()}},
             scales={key: scale[steps] for key, scale in (self.scales or {}).items() if key in keys} or None,
             texts=None if self.texts is None else [self.texts[index] for index in indices],
@@ -392,7 +393,7 @@ class Outcome:
         error: The name of the exception class, such as "MediaError". Empty unless the status is "failed".
         warnings: One sentence for each thing in the video that was repaired, skipped or inconsistent.
         change: What has happened to the video since the output folder last saw it: "new", "moved" (also renamed),
-            "changed", or "" for nothing. A moved video and a copy of another one need no model; `reason` says so.
+            "changed", or "" for nothing. A moved or copied video reuses saved features, and `reason` says so.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
         fault: Where the cause of a failure lies: in the "video" or its settings, in this machine's access to "storage",
             or in the "model" and its device. In the last two cases, another machine may succeed.
@@ -465,6 +466,16 @@ def format_realtime_factor(video_seconds: float, elapsed_seconds: float) -> str:
     """Format the processing speed: `×3.9 real time`."""
     factor = video_seconds / elapsed_seconds
     return f"×{factor:.2g} real time" if factor < 10 else f"×{factor:.0f} real time"
+
+
+def _take_predictions(
+    predictions: dict[str, list[Prediction]] | None, keys: Sequence[str], indices: npt.NDArray[np.intp]
+) -> dict[str, list[Prediction]] | None:
+    """Return the predictions of some arrays at these time steps, or None if those arrays have no predictions."""
+    if predictions is None:
+        return None
+    taken = {key: [steps[index] for index in indices] for key, steps in predictions.items() if key in keys}
+    return taken or None
 
 
 def _are_arrays_equal(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:

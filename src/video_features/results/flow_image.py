@@ -8,7 +8,7 @@ from __future__ import annotations
 import numpy as np
 import numpy.typing as npt
 
-# Each color, and the number of steps to the next one. The steps follow how many shades the eye can distinguish.
+# Each color, and the number of steps to the next color. The steps follow how many shades the eye can distinguish.
 WHEEL_COLORS = (
     ((255, 0, 0), 15),
     ((255, 255, 0), 6),

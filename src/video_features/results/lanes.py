@@ -42,7 +42,8 @@ MAX_LANE_CLASSES = 8
 NUM_DOMINANT_CLASSES = 6  # this many are chosen by total probability, the rest by peak probability
 PALETTE_SAMPLE_SIZE = 256  # embeddings on which a palette is fitted
 MAX_WINDOW_LAYERS, MAX_DRAWN_WINDOWS = 4, 200
-MAX_WINDOW_MISMATCH = 0.1  # windows get no lane if each ends within this fraction of a hop from the next one's start
+# Windows get no lane if each window ends within this fraction of a hop from the start of the next window.
+MAX_WINDOW_MISMATCH = 0.1
 ROUNDING_MARGIN = 1e-6  # keeps `ceil` from rounding up a ratio that is whole but for floating-point error
 MIN_COLOR_RANGE = 1e-4  # of a principal component; a static video would otherwise show its noise in full color
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
@@ -99,8 +100,11 @@ class LaneBuilder:
         `palettes` lets videos share colors. A missing palette is fitted on this video and added to the dict.
         """
         first = self._find_step(start)
-        stop = max(first + 1, min(len(self._edges) - 1, int(np.searchsorted(self._edges, end, "left"))))
-        bounds = np.linspace(first, stop, min(max_bins, stop - first) + 1).astype(np.intp)
+        num_steps = len(self._edges) - 1
+        stop = min(num_steps, int(np.searchsorted(self._edges, end, "left")))
+        stop = max(stop, first + 1)  # at least one step
+        num_bins = min(max_bins, stop - first)
+        bounds = np.linspace(first, stop, num_bins + 1).astype(np.intp)
         features = self._features
         if SHOTS in features.values:
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
@@ -149,7 +153,11 @@ class LaneBuilder:
             return
         if self._segments and len(starts) == len(self._segments):  # the lane of segments already shows the steps
             return
-        if len(starts) > 1 and np.abs(starts[1:] - ends[:-1]).max() > MAX_WINDOW_MISMATCH * np.median(np.diff(starts)):
+        if len(starts) < 2:
+            return
+        largest_mismatch = np.abs(starts[1:] - ends[:-1]).max()
+        hop = np.median(np.diff(starts))
+        if largest_mismatch > MAX_WINDOW_MISMATCH * hop:
             layers = _split_into_layers(np.stack([starts, ends], axis=1)[first:stop])
             yield Lane("windows", self._edges[[first, stop]], layers=layers)
 
@@ -232,6 +240,7 @@ class _ClassProbabilities:
         peaks = np.zeros((len(class_ids), len(bounds) - 1), np.float32)
         bins = np.searchsorted(bounds, table["step"], "right") - 1
         np.maximum.at(peaks, (inverse, bins), table["probability"])
+        # Rank the dominant classes by total probability, and the rest by their peak, so that brief events show too.
         order = np.argsort(-np.bincount(inverse, table["probability"]), kind="stable")
         rare = order[NUM_DOMINANT_CLASSES:]
         order[NUM_DOMINANT_CLASSES:] = rare[np.argsort(-peaks[rare].max(axis=1), kind="stable")]

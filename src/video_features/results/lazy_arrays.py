@@ -55,13 +55,13 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         self._deferred = {key: array for key, array in arrays.items() if isinstance(array, DeferredArray)}
         self.files = {key: array.absolute() for key, array in arrays.items() if isinstance(array, Path)}
         self._versions = {key: _get_file_version(path) for key, path in self.files.items()}
-        self._layouts: dict[Path, dict[str, Any]] = {}  # cached headers: parsing one dominates the cost of mapping
+        self._layouts: dict[Path, dict[str, Any]] = {}  # cached headers: parsing them is most of the cost of mapping
         self._keys = tuple(arrays)
         self._convert: Callable[[npt.NDArray[Any]], Any] | None = None
 
     @staticmethod
     def wrap(values: Mapping[str, Any]) -> LazyArrays:
-        """Return `values` if it is a `LazyArrays` already, or else one with the same arrays."""
+        """Return `values` if it is a `LazyArrays` already, or else wrap its arrays."""
         if isinstance(values, LazyArrays):
             return values
         return LazyArrays({key: np.asarray(array) for key, array in values.items()})
@@ -111,7 +111,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return self.convert(self._get_array(key))
 
     def convert(self, array: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        """Apply the converter, if there is one. A read-only array is copied first: tensors are always writable."""
+        """Apply the converter, if any. A read-only array is copied first: tensors are always writable."""
         if self._convert is None:
             return array
         return self._convert(array if array.flags.writeable else array.copy())

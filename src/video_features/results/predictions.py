@@ -19,7 +19,7 @@ class ClassScore:
     Attributes:
         label: The class name.
         logit: The model's raw output.
-        probability: The softmax over all classes, or the sigmoid for models trained with one (SigLIP, PE-AV).
+        probability: The softmax over all classes, or the sigmoid for sigmoid-trained models (SigLIP, PE-AV).
     """
 
     label: str
@@ -33,7 +33,7 @@ class Prediction:
 
     Attributes:
         start_seconds: The start of the step.
-        end_seconds: Its end.
+        end_seconds: The end of the step.
         classes: Best first, each with its `label`, `logit` and `probability`.
     """
 

@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 
 class _DisplayedOnce(Figure):
     def _repr_mimebundle_(self, **options: Any) -> None:
-        """IPython calls this before it draws a cell's result. After the cell, it would draw all open figures again."""
+        """Close the figure when IPython displays it as a cell's result, or IPython would draw it a second time."""
         if "inline" in pyplot.get_backend():
             pyplot.close(self)
 

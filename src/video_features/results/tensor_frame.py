@@ -9,7 +9,7 @@ import pandas as pd
 
 
 class TensorFrame(pd.DataFrame):  # type: ignore[misc]
-    """Writes such cells to Parquet as nested lists. Arrow itself converts only arrays with one axis."""
+    """Writes multidimensional cells to Parquet as nested lists. Arrow itself converts only arrays with one axis."""
 
     @property
     def _constructor(self) -> type[TensorFrame]:

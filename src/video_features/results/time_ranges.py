@@ -1,4 +1,4 @@
-"""The one rule for which time steps a time range covers.
+"""Decides, for all commands, which time steps a time range covers.
 
 A step belongs to the range that contains its midpoint, which is when its frame is displayed. So no step counts for two
 shots, and a shot gets no frame of its neighbor:
@@ -36,7 +36,7 @@ def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLik
 
 
 def has_uneven_steps(settings: Mapping[str, Any]) -> bool:
-    """Return whether recorded settings make each embedding last from its frame until the next one that was embedded."""
+    """Return whether recorded settings make each embedding last from its frame until the next embedded frame."""
     return not settings.get("per") and (settings.get("keyframes") is True or settings.get("min_change") is not None)
 
 
@@ -95,7 +95,7 @@ class StepLookup:
         return list(map(slice, self.firsts.tolist(), self.stops.tolist()))
 
     def without_edges(self) -> StepLookup:
-        """Drop the steps next to those of other ranges, wherever at least one step remains."""
+        """Drop each range's first and last step, except at the ends of the video, or if no step would remain."""
         firsts = self.firsts + (self.firsts > 0)
         stops = self.stops - (self.stops < len(self.steps))
         remains = firsts < stops
@@ -111,11 +111,11 @@ def find_words(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
 
 
 def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
-    """Like `find_words`, for values that hold throughout a step.
+    """Find the time steps of each range. Unlike in `find_words`, a step's value holds for its entire duration.
 
     A step that stands for many frames (`min_change`, `per`) is divided among the ranges that it covers, so `steps` may
-    have it several times. A range without a midpoint gets the step around it. The exception is a shot without a
-    keyframe or a frame of `quality`: that step would describe another shot.
+    have it several times. A range that contains no step's midpoint gets the step around it. The exception is a shot
+    without a keyframe or a frame of `quality`, because the step around it would describe another shot.
     """
     if ranges.steps_of is features:
         return _identity_lookup(len(features))
@@ -129,10 +129,18 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     lookup = _find_by_time(steps, times, ends - starts, ranges)
     if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
         return lookup
+    return _fill_empty_ranges(lookup, ranges, times, starts, ends)
+
+
+def _fill_empty_ranges(lookup: StepLookup, ranges: TimeRanges, times: Times, starts: Times, ends: Times) -> StepLookup:
+    """Give each range without steps the neighboring step that overlaps it most, if there is any overlap.
+
+    `starts` and `ends` bound the steps, and `lookup` has sorted the steps by their `times`. All are in nanoseconds.
+    """
     range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
     firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
     order = np.argsort(times, kind="stable")
-    for empty in np.flatnonzero(firsts == stops):  # a range without a midpoint takes the neighbor that overlaps it most
+    for empty in np.flatnonzero(firsts == stops):
         before = max(0, firsts[empty] - 1)
         neighbors = order[before : firsts[empty] + 1]
         overlaps = np.minimum(ends[neighbors], range_ends[empty]) - np.maximum(starts[neighbors], range_starts[empty])

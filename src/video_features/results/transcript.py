@@ -79,7 +79,7 @@ ABBREVIATION_PAUSE_SECONDS = 0.8  # shows that the period of an abbreviation als
 
 # Scores of a break, in seconds of pause.
 CLAUSE_BONUS, INSIDE_WORD_PENALTY, INSEPARABLE_PENALTY = 0.6, 5.0, 10.0
-# Characters that belong to the next one: the leading vowels of Thai and Lao, and the signs that stack consonants in
+# Characters that belong to the next character: the leading vowels of Thai and Lao, and signs that stack consonants in
 # Khmer and Myanmar. The short a of Thai and Lao needs a final consonant.
 BINDS_TO_NEXT = re.compile("([\u0e40-\u0e44\u0ec0-\u0ec4\u17d2\u1039]|[\u0e31\u0eb1][\u0e48-\u0e4b\u0ec8-\u0ecb]?)$")
 # Besides combining marks, these belong to the previous character: the trailing vowels and repetition signs of Thai and
@@ -150,7 +150,7 @@ def get_words(speech: FeaturesLike) -> Sequence[str]:
 def split_sentences(speech: FeaturesLike) -> list[Phrase]:
     """Group the words of `speech` into sentences.
 
-    A sentence ends at its final punctuation, or at a pause of 2 s. One that lasts over 30 s is divided at its longest
+    A sentence ends at its final punctuation, or at a pause of 2 s. A sentence of over 30 s is divided at its longest
     pauses.
 
     Raises:
@@ -175,8 +175,8 @@ def split_sentences(speech: FeaturesLike) -> list[Phrase]:
 def split_cues(speech: FeaturesLike) -> list[Phrase]:
     """Group the words of `speech` into subtitle cues of one or two lines, in order and without overlaps.
 
-    A cue never spans two sentences or a long pause. What is still too long is divided at commas and short pauses, near
-    its middle.
+    A cue never spans two sentences or a long pause. A cue that is still too long is divided near its middle, at a
+    comma or a short pause.
     """
     words = get_words(speech)
     cues: list[Phrase] = []
@@ -200,7 +200,7 @@ def _is_short_enough(phrase: Phrase) -> bool:
 
 
 def _is_paused_before(speech: FeaturesLike, index: int, seconds: float) -> bool:
-    """Return whether a pause of this length precedes a word. One within a syllable is an error of alignment."""
+    """Return whether a pause of this length precedes a word. A pause within a syllable is an alignment error."""
     if speech.start_seconds[index] - speech.end_seconds[index - 1] < seconds:
         return False
     words = get_words(speech)
@@ -247,7 +247,7 @@ def _fits_in_cue(words: Sequence[str], cue: Phrase) -> bool:
 
 
 def _break_lines(words: Sequence[str], indices: range) -> list[str]:
-    """Return one line, or two of similar width if that is too wide."""
+    """Return one line, or two lines of similar width if one line would be too wide."""
     line = join_words(words[indices.start : indices.stop])
     if len(indices) == 1 or _measure_width(line) <= MAX_LINE_WIDTH:
         return [line]
@@ -281,16 +281,24 @@ def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:
     word = text.rpartition(" ")[2]
     if word.endswith(SENTENCE_ENDS):
         return True
-    next_letter = next(filter(str.isalnum, next_word), "")
-    if not word.endswith((".", "…")) or next_letter.islower() or TITLE.fullmatch(word) or _is_initial(word):
-        return False
-    if next_letter.isdigit() and BEFORE_NUMBER.fullmatch(word):
-        return False
-    if re.fullmatch(ORDINAL, word) and word != "I." and NOUN_AFTER_ORDINAL.match(next_word):
+    if not word.endswith((".", "…")) or _continues_after_period(word, next_word):
         return False
     if ABBREVIATION.fullmatch(word) or ORDINAL_AFTER_ARTICLE.search(text):
         return pause_seconds >= ABBREVIATION_PAUSE_SECONDS or SENTENCE_OPENER.match(next_word) is not None
     return True
+
+
+def _continues_after_period(word: str, next_word: str) -> bool:
+    """Return whether a sentence certainly continues after a word that ends with a period."""
+    next_letter = next(filter(str.isalnum, next_word), "")
+    if next_letter.islower():
+        return True
+    if TITLE.fullmatch(word) or _is_initial(word):  # "Dr. Smith", "J. Smith"
+        return True
+    if next_letter.isdigit() and BEFORE_NUMBER.fullmatch(word):  # "Fig. 3"
+        return True
+    is_ordinal = re.fullmatch(ORDINAL, word) is not None and word != "I."
+    return is_ordinal and NOUN_AFTER_ORDINAL.match(next_word) is not None  # "3. Oktober"
 
 
 def _is_initial(word: str) -> bool:

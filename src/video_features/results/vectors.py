@@ -1,4 +1,4 @@
-"""Converts features of any dtype and shape to (N, D) vectors, and normalizes, compares and projects those."""
+"""Converts features of any dtype and shape to (N, D) vectors, and normalizes, compares and projects the vectors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SHOTS = "shots"
 SPEECH = "speech"
 SENTENCES = "sentences"
 SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
-NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # their only arrays hold measurements, and have the same names
+NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # each has one array of measurements, named after the feature
 
 
 class FeaturesLike(Protocol):
@@ -52,7 +52,7 @@ def is_flow(shape: Sequence[int], settings: Mapping[str, Any] | None = None) -> 
 
 
 def get_measurement(key: str, shape: Sequence[int]) -> str | None:
-    """Return SPEECH or QUALITY for their arrays. A plug-in that is older than they are may save embeddings there."""
+    """Return SPEECH or QUALITY if an array has that feature's key and shape. A plug-in may use the key alone."""
     width = {SPEECH: 1, QUALITY: len(MEASURE_UNITS)}.get(key)
     return key if tuple(shape[1:]) == (width,) else None
 
