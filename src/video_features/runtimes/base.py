@@ -36,7 +36,7 @@ def import_torch() -> None:
 
 @contextmanager
 def building_models(*, fixes_cores: bool = True) -> Iterator[None]:
-    """Keep the user's random state, from which layers draw their initial weights. See also `limit_torch_threads`."""
+    """Restore the user's random state after layers have drawn their initial weights. See also `limit_torch_threads`."""
     torch = sys.modules.get("torch")
     if torch is None or not hasattr(torch, "get_rng_state"):  # another thread may have only begun to import it
         yield
@@ -98,7 +98,7 @@ class Runtime(Protocol):
         name: Library, version, precision and device, for the metadata.
         pads: Whether to pad incomplete batches, because a new batch size is expensive (it may recompile the model).
         max_rows: The batch size beyond which larger batches are no faster, or None.
-        survives_fork: Whether a forked process can keep using it on the CPU.
+        survives_fork: Whether a forked process can keep using the runtime on the CPU.
     """
 
     name: str
@@ -191,7 +191,7 @@ def iter_leaves(batch: Any) -> Iterator[Any]:
 
 
 def retained_bytes(array: Any) -> int:
-    """Return the bytes that an array or a tensor keeps alive. For a view of an array, those of its base."""
+    """Return the bytes that an array or a tensor keeps alive. A NumPy view keeps its whole base array alive."""
     while isinstance(getattr(array, "base", None), np.ndarray):
         array = array.base
     return int(array.nbytes)

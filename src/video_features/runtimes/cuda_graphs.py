@@ -26,11 +26,11 @@ log = logging.getLogger(__name__)
 
 ForwardFunction = Callable[[Any], Any]  # a batch of nested tensors → nested tensors
 MIN_LAUNCH_FRACTION = 0.7  # a graph pays off if launching takes more than this fraction of a pass
-MAX_TIMINGS = 3  # before a shape is rejected: other threads can prolong the wait for a pass
+MAX_TIMINGS = 3  # a shape is timed this often before it is rejected, because other threads can distort a timing
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
 PASSES_BEFORE_EVICTION = 4  # about the cost of a capture, so that rare shapes do not keep replacing each other
-REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest one
-NUM_STREAMS = 32  # PyTorch hands out this many per GPU, round-robin
+REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest value
+NUM_STREAMS = 32  # PyTorch hands out this many streams per GPU, round-robin
 
 _graph_by_stream: WeakValueDictionary[torch.cuda.Stream, torch.cuda.CUDAGraph] = WeakValueDictionary()
 
@@ -43,9 +43,10 @@ def wait_for_gpu() -> None:
 
 
 class CudaGraphRunner:
-    """Per input shape: runs the first pass, times the second, and replays later ones if that is faster and correct.
+    """Replays a model's forward passes as CUDA graphs, where that is faster and gives the same values.
 
-    Once there are `MAX_GRAPHS`, a shape replaces the least recently used graph if it recurs while that one is idle.
+    For each input shape, the first pass runs normally, the second pass is timed, and later passes may be replayed.
+    Once there are `MAX_GRAPHS`, a recurring shape replaces the least recently used graph if that graph stays idle.
 
     Attributes:
         min_launch_fraction: With 0, passes are captured even if that does not pay off.
@@ -64,7 +65,7 @@ class CudaGraphRunner:
         self._capture = capture or capture_cuda_graph
         self._synchronize = synchronize
         self._is_enabled = True
-        # These hold keys: a method and its input shapes.
+        # The following collections are keyed by a method's name and its input shapes.
         self._eager_passes: Counter[Any] = Counter()
         self._timings: Counter[Any] = Counter()
         self._rejected: set[Any] = set()
@@ -88,7 +89,7 @@ class CudaGraphRunner:
         key = method, tuple((tuple(leaf.shape), leaf.dtype) for leaf in iter_leaves(batch))
         is_full = len(self._graphs) >= MAX_GRAPHS
         if key in self._graphs:
-            if is_full and key == next(iter(self._graphs)):  # all graphs are in use
+            if is_full and key == next(iter(self._graphs)):  # even the oldest graph is in use, so postpone evictions
                 self._eager_passes.clear()
             self._graphs.move_to_end(key)
             self.num_replays += 1
@@ -98,6 +99,10 @@ class CudaGraphRunner:
         if key in self._rejected or self._eager_passes[key] < required_passes:
             self._eager_passes[key] += 1
             return function(batch)
+        return self._time_and_capture(key, function, batch)
+
+    def _time_and_capture(self, key: Any, function: ForwardFunction, batch: Any) -> Any:
+        """Run a timed pass and return its result. Capture a graph if launching kernels takes most of the time."""
         result, fraction = self._measure_launch(function, batch)
         pays_off = fraction > self.min_launch_fraction
         self._timings[key] += 1
@@ -106,7 +111,7 @@ class CudaGraphRunner:
         del self._eager_passes[key], self._timings[key]
         replay = None
         if pays_off:
-            if is_full:
+            if len(self._graphs) >= MAX_GRAPHS:
                 self._graphs.popitem(last=False)
             replay = self._try_capture(function, batch, result)
         if replay is None:
@@ -177,7 +182,7 @@ def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction
             with torch.cuda.graph(graph, pool, side, capture_error_mode="thread_local"):
                 result = function(inputs)
     except Exception:
-        with suppress(RuntimeError):  # newer versions have already ended it
+        with suppress(RuntimeError):  # newer versions have already ended the capture
             end_capture(torch.cuda.current_device(), pool)
         raise
     torch.clear_autocast_cache()

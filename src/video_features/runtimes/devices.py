@@ -74,16 +74,9 @@ def choose_device(requested: str | None) -> Device:
             Message("{device} takes one device"),
             hints=[Hint("for several, use {devices}", devices=_spell_indices(requested))],
         )
-    available = {str(device): device for device in available_devices()}
     if requested is None:
-        default = next(iter(available.values()))
-        reasons = list(unusable_gpus().values()) if default == CPU else []
-        if reasons:
-            _warn_once(f"using the CPU: {reasons[0]}")
-        if default.type == "cuda":
-            _warn_if_full(default)
-        log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(available))
-        return default
+        return _choose_default_device()
+    available = {str(device): device for device in available_devices()}
     name = "cuda:0" if requested in ("cuda", "gpu") else requested
     if not DEVICE_NAME.fullmatch(name):
         raise _explain_device_name(name)
@@ -96,13 +89,26 @@ def choose_device(requested: str | None) -> Device:
     raise SettingsError(f"device {name!r} is not available on this machine; available: {', '.join(available)}")
 
 
+def _choose_default_device() -> Device:
+    devices = available_devices()
+    default = devices[0]
+    if default == CPU:
+        reasons = list(unusable_gpus().values())
+        if reasons:
+            _warn_once(f"using the CPU: {reasons[0]}")
+    elif default.type == "cuda":
+        _warn_if_full(default)
+    log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(map(str, devices)))
+    return default
+
+
 def _spell_indices(names: str) -> list[str]:
     """Return `cuda:0` and `cuda:1` for "0,1"."""
     return [f"cuda:{name}" if name.isdigit() else name for name in map(str.strip, names.split(","))]
 
 
 def _explain_device_name(name: str) -> SettingsError:
-    """Return the error for a name that no machine has, such as `0` or `GPU:1`."""
+    """Return the error for an invalid device name, such as `0` or `GPU:1`."""
     gpu = re.fullmatch(r"(?:cuda|gpu)?[:_ ]?([0-9]*)", name, re.IGNORECASE)
     if gpu is not None:
         hint = f"write cuda:{int(gpu[1] or 0)}"
@@ -112,7 +118,7 @@ def _explain_device_name(name: str) -> SettingsError:
 
 
 def _warn_if_full(gpu: Device) -> None:
-    """The GPU is still used: a small model may fit, and a large one could take days on the CPU."""
+    """Warn about a full GPU. It is still used: a small model may fit, and a large model could take days on the CPU."""
     import torch
 
     if get_free_bytes(gpu) + torch.cuda.memory_reserved(gpu.index) < MIN_FREE_BYTES:
@@ -149,7 +155,7 @@ def available_devices() -> list[Device]:
     gpus = [Device("cuda", index) for index in range(torch.cuda.device_count())]
     gpus = [gpu for gpu in gpus if str(gpu) not in unusable]
     if len(gpus) > 1:
-        # GPUs that have enough keep their order, so that a few bytes more or less do not change the default.
+        # GPUs that have enough memory keep their order, so that a few bytes more or less do not change the default.
         gpus.sort(key=lambda gpu: min(get_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
         gpus.sort(key=_is_integrated)
     if torch.backends.mps.is_available():  # also in virtual machines, where it cannot allocate
@@ -189,7 +195,7 @@ def unusable_gpus() -> dict[str, str]:
 
 
 def _find_unusable_amd_gpus() -> dict[str, str]:
-    """ROCm also lists GPUs that PyTorch has no kernels for, such as those in most Ryzen processors."""
+    """Return the AMD GPUs that fail to start or that PyTorch has no kernels for, as in most Ryzen processors."""
     import torch
 
     targets = [name.partition(":")[0] for name in torch.cuda.get_arch_list()]  # as in gfx90a:xnack-
@@ -257,12 +263,12 @@ def mark_openvino_used(runtime: object) -> None:
 
 
 def is_openvino_inherited() -> bool:
-    """Whether this process was forked from one that used OpenVINO, which would wait forever for its threads."""
+    """Whether the parent used OpenVINO before the fork. OpenVINO would then wait forever for the parent's threads."""
     return _openvino_pid not in (None, os.getpid())
 
 
 def _leak_openvino_runtimes() -> None:
-    """Never free the parent's compiled models, not even at exit: their destructors also wait for those threads."""
+    """Never free the parent's compiled models, not even at exit: their destructors wait for the parent's threads."""
     for runtime in _openvino_runtimes:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(runtime))
 
@@ -271,7 +277,7 @@ _is_compiler_inherited = False
 
 
 def is_compiler_inherited() -> bool:
-    """Whether this process was forked from one that used torch.compile, which then hangs as well."""
+    """Whether the parent used torch.compile before the fork. Compiling would then hang in this process."""
     return _is_compiler_inherited
 
 
@@ -304,32 +310,24 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     A GPU gets several processes if there are enough cores and free memory, and it is not in exclusive compute mode.
     The host's RAM limits their total number. If all GPUs are full, the list is empty.
     """
-    usable = [device for device in available_devices() if device.type == "cuda"]
-    discrete = [device for device in usable if not _is_integrated(device)]
-    free = {str(device): get_free_bytes(device) for device in discrete or usable}
-    # Next to a GPU with room, one with little is there for the display, or busy with another job.
-    has_room = any(size >= BYTES_PER_SMALL_PROCESS for size in free.values())
-    required = BYTES_PER_SMALL_PROCESS if has_room else MIN_FREE_BYTES
-    gpus = {name: size for name, size in free.items() if size >= required}
+    free_bytes = _get_free_bytes_by_gpu()
+    gpus = _drop_full_gpus(free_bytes)
     if not gpus:
         return []  # an unusable GPU is reported when a model is loaded
+    bytes_per_process = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
     cores = available_cpus()
-    per_gpu = min(MAX_PROCESSES_PER_GPU, cores // (CORES_PER_GPU_PROCESS * len(gpus)))
-    needed = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
-    exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
-    shared = {name: size for name, size in gpus.items() if name not in exclusive}
-    assigned = list(gpus)
-    for count in range(2, per_gpu + 1):
-        assigned += [name for name, size in shared.items() if count * needed <= size]
+    max_per_gpu = min(MAX_PROCESSES_PER_GPU, cores // (CORES_PER_GPU_PROCESS * len(gpus)))
     ram = machine_memory()
     max_processes = max(1, ram // HOST_BYTES_PER_PROCESS)
-    assigned = assigned[:max_processes]
+    assigned = _assign_round_robin(gpus, bytes_per_process, max_per_gpu)[:max_processes]
+
     if max_processes < len(gpus):
         log.info(
             "Using %d of %d GPUs, because there is only %s of RAM", max_processes, len(gpus), format_gigabytes(ram)
         )
-    log.debug("Budgeting %s and %d of %d cores per GPU process", format_gigabytes(needed), CORES_PER_GPU_PROCESS, cores)
-    for name, size in free.items():
+    budget = format_gigabytes(bytes_per_process)
+    log.debug("Budgeting %s and %d of %d cores per GPU process", budget, CORES_PER_GPU_PROCESS, cores)
+    for name, size in free_bytes.items():
         if name in gpus:
             log.debug("Processes on %s, which has %s free: %d", name, format_gigabytes(size), assigned.count(name))
         else:
@@ -337,8 +335,33 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     return assigned
 
 
+def _get_free_bytes_by_gpu() -> dict[str, int]:
+    """Return the free memory of each usable GPU. Integrated GPUs count only if there is no discrete GPU."""
+    usable = [device for device in available_devices() if device.type == "cuda"]
+    discrete = [device for device in usable if not _is_integrated(device)]
+    return {str(device): get_free_bytes(device) for device in discrete or usable}
+
+
+def _drop_full_gpus(free_bytes: dict[str, int]) -> dict[str, int]:
+    # If another GPU has room, a GPU with little free memory probably drives the display or runs another job.
+    has_room = any(size >= BYTES_PER_SMALL_PROCESS for size in free_bytes.values())
+    required = BYTES_PER_SMALL_PROCESS if has_room else MIN_FREE_BYTES
+    return {name: size for name, size in free_bytes.items() if size >= required}
+
+
+def _assign_round_robin(free_bytes: dict[str, int], bytes_per_process: int, max_per_gpu: int) -> list[str]:
+    """Give every GPU one process, then a second process wherever it fits, and so on. Return each process's GPU."""
+    exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
+    assigned = list(free_bytes)
+    for count in range(2, max_per_gpu + 1):
+        for name, size in free_bytes.items():
+            if name not in exclusive and count * bytes_per_process <= size:
+                assigned.append(name)
+    return assigned
+
+
 def get_free_bytes(gpu: Device) -> int:
-    """Return a GPU's free memory, or all of it if the driver does not report that. Creates no CUDA context."""
+    """Return a GPU's free memory, or its total memory if the free memory is unknown. Creates no CUDA context."""
     import torch
 
     nvidia_gpus = [] if torch.version.hip else query_gpus()

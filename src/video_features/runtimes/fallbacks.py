@@ -27,7 +27,7 @@ class Conversion(TypedDict):
 
 
 def cacheable_conversion(convert: Callable[P, dict[str, Any]]) -> Callable[P, Conversion]:
-    """Store the result or the ConversionError of a function: finding out again would take importing PyTorch."""
+    """Make a function return its result or its ConversionError as JSON, so that later runs need not import PyTorch."""
 
     @wraps(convert)
     def record(*arguments: P.args, **options: P.kwargs) -> Conversion:

@@ -35,8 +35,8 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     """Prevent fragmentation, and limit the memory where needed. Only the first call for a GPU has an effect.
 
     PyTorch frees its cached memory, and `ModelRunner` halves a batch, only when an allocation fails. Without a limit,
-    that is too late if several `processes` share the GPU, because one would starve the others. It is also too late on
-    Windows and WSL, where the driver first spills into system RAM, which is many times slower.
+    allocations fail too late in two cases. If several `processes` share the GPU, one process would starve the others.
+    On Windows and WSL, the driver first spills into system RAM, which is many times slower.
     """
     if device.type != "cuda" or not is_own_process() or device in _configured:
         return
@@ -52,7 +52,7 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     if "per_process_memory_fraction" in user_options:
         return
     if processes > 1:
-        # The others may already hold their shares, as when this process is restarted, so it keeps its own budget.
+        # After a restart, the other processes may already hold their shares, so do not go by free memory alone.
         budget = min(BYTES_PER_PROCESS, total / processes)
     elif _driver_spills():
         budget = min(MIN_FREE_BYTES, total)
@@ -70,7 +70,7 @@ def _driver_spills() -> bool:
 
 
 def _set_options(options: str) -> None:
-    """PyTorch may have read its environment variables already, and child processes would inherit them."""
+    """Set allocator options directly. An environment variable may come too late, and would affect child processes."""
     import torch
 
     if hasattr(torch._C, "_accelerator_setAllocatorSettings"):
@@ -80,7 +80,7 @@ def _set_options(options: str) -> None:
 
 
 def retry_with_spilling(function: Callable[[], T]) -> T:
-    """Call a function whose work cannot be split. If it does not fit between two passes, allow spilling from now on."""
+    """Call a function whose work cannot be split. If GPU memory runs out, let the driver use system RAM from now on."""
     limited = _limited_against_spilling.copy()  # another thread may lift the limit meanwhile
     try:
         return retry_on_oom(function)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-MIN_WINDOWS = 8  # fewer are too small a sample of a video
+MIN_WINDOWS = 8  # fewer windows are too small a sample to extrapolate to the whole video
 
 
 class InputForecast:
@@ -22,7 +22,7 @@ class InputForecast:
         self._num_expected_videos = 0
 
     def start_video(self, num_run_videos: int | None) -> None:
-        """Later videos may be skipped or go to other workers, so at most as many count as have been started."""
+        """Count a new video. Expect at most as many videos again: later videos may be skipped or run elsewhere."""
         self._num_earlier_windows += self._num_windows
         self._num_windows = 0
         self._num_videos += 1
@@ -43,5 +43,5 @@ class InputForecast:
         self._num_expected = self._num_expected_videos * windows_per_video * self._inputs_per_window
 
     def estimate_remaining(self) -> float:
-        """A run that outlasts its forecast, or has none, is expected to continue for as long again."""
+        """Return the expected number of further inputs. After exceeding the forecast by n inputs, expect n more."""
         return abs(self._num_expected - self.num_started)

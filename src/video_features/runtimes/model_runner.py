@@ -41,7 +41,7 @@ class ModelRunner:
     """Runs a model in the requested runtime. If a batch exceeds GPU memory, the batch size is halved from then on.
 
     A model's very first run starts in PyTorch, because converting it to OpenVINO takes longer than a short video does.
-    The runner converts it as soon as `forecast` expects enough further inputs to repay that.
+    The runner converts the model as soon as `forecast` expects enough further inputs to repay the conversion.
 
     With `head`, the model's second output is an embedding, from which `head` computes the logits.
     """
@@ -52,7 +52,7 @@ class ModelRunner:
         self.precision = placement.precision
         self._spec, self._placement = spec, placement
         self._pid = os.getpid()
-        self._locks: dict[int, threading.Lock] = {}  # by process, so that none is inherited while it is held
+        self._locks: dict[int, threading.Lock] = {}  # by process, so that no lock is inherited while it is held
         self._max_batch_size = sys.maxsize
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
         self._start_conversion: StartConversion | None = None
@@ -94,7 +94,7 @@ class ModelRunner:
         self._pid = os.getpid()
 
     def defer_conversions(self, start_conversion: StartConversion | None) -> None:
-        """Let another process convert the model, while passes continue in PyTorch. With None, they wait again."""
+        """Let another process convert the model while passes run in PyTorch. With None, passes wait for conversion."""
         self._start_conversion = start_conversion
         self._use_runtime(self._runtime)
 
@@ -125,10 +125,10 @@ class ModelRunner:
     def __call__(self, inputs: Sequence[Any], size: int | None = None) -> tuple[Array, Array | None]:
         """See `Runtime.forward`. `size` is the full batch size, for runtimes that pad."""
         runtime = self._choose_runtime(len(inputs))
-        outputs = [
-            (features[:count], None if second is None else self._logits(second[:count]))
-            for count, (features, second) in self._run_splitting(runtime, runtime.forward, inputs, size)
-        ]
+        outputs = []
+        for count, (features, second_output) in self._run_splitting(runtime, runtime.forward, inputs, size):
+            logits = None if second_output is None else self._logits(second_output[:count])
+            outputs.append((features[:count], logits))
         return concatenate_outputs(outputs)
 
     def _logits(self, second_output: Array) -> Array:
@@ -160,12 +160,14 @@ class ModelRunner:
     def _run_splitting(
         self, runtime: Runtime, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None
     ) -> Iterator[tuple[int, T]]:
-        """Yield the unpadded size and the result of each sub-batch that fits in memory; usually there is one."""
+        """Run the inputs, halving the batch size while memory runs out. Yield each batch's unpadded size and result."""
         start = 0
         while start < len(inputs):
             batch = inputs[start : start + self._max_batch_size]
-            full_size = len(batch) if size is None or not runtime.pads else min(size, self._max_batch_size)
-            padded = [*batch, *[batch[-1]] * (full_size - len(batch))]
+            padded = list(batch)
+            if size is not None and runtime.pads:
+                num_missing = min(size, self._max_batch_size) - len(batch)
+                padded += [batch[-1]] * num_missing
             try:
                 result = run(padded) if len(padded) > 1 else retry_with_spilling(partial(run, padded))
             except Exception as error:
@@ -201,7 +203,7 @@ def may_defer_conversion(placement: Placement) -> bool:
 
 
 def create_runtime(spec: ModelSpec, placement: Placement, model: nn.Module | None = None) -> Runtime:
-    """Load the model in the requested runtime, unless it is given. Raises WeightsError if the weights do not match."""
+    """Create the requested runtime, reusing `model` if given. Raises WeightsError if the weights do not match."""
     name = resolve_runtime(placement)
     if name == "openvino":
         from .openvino import OpenVinoRuntime
@@ -222,40 +224,43 @@ def resolve_runtime(placement: Placement) -> str:
         can_use_openvino = device.type == "cpu" and precision != "fp16" and not is_openvino_inherited()
         name = "openvino" if can_use_openvino and has_openvino() else "torch"
     if name == "openvino":
-        if device.type != "cpu":
-            raise SettingsError(
-                Message("{runtime} is for the CPU, and the device is {}", device, runtime="openvino"),
-                hints=[Hint("use {device}", device="cpu")],
-            )
-        if precision == "fp16":
-            raise SettingsError(
-                Message("{runtime} computes in fp32 or bf16", runtime="openvino"),
-                hints=[Hint("{precision} needs {runtime}", precision="fp16", runtime="torch")],
-            )
-        if not has_openvino():
-            raise SettingsError(missing_extra_message(Setting("runtime", "openvino"), "openvino"))
-        if is_openvino_inherited():
-            raise SettingsError(
-                Message(
-                    "{runtime} cannot run in a process that was forked after OpenVINO was used", runtime="openvino"
-                ),
-                hints=[either(Hint("leave out {runtime}, so that the workers use PyTorch"), SPAWN_ADVICE)],
-            )
-        if precision == "bf16" and not has_native_bf16(device):
-            raise SettingsError(
-                Message(
-                    "{precision} needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none",
-                    precision="bf16",
-                ),
-                hints=[
-                    either(
-                        Hint("use {precision}", precision="fp32"),
-                        Hint("{runtime}, which emulates bf16", runtime="torch"),
-                    )
-                ],
-            )
+        _check_openvino_is_usable(device, precision)
         get_cache_limit()  # report an invalid limit before any work is done
     return name
+
+
+def _check_openvino_is_usable(device: Device, precision: str) -> None:
+    """Raise SettingsError if OpenVINO cannot run on this device, at this precision, or in this process."""
+    if device.type != "cpu":
+        raise SettingsError(
+            Message("{runtime} is for the CPU, and the device is {}", device, runtime="openvino"),
+            hints=[Hint("use {device}", device="cpu")],
+        )
+    if precision == "fp16":
+        raise SettingsError(
+            Message("{runtime} computes in fp32 or bf16", runtime="openvino"),
+            hints=[Hint("{precision} needs {runtime}", precision="fp16", runtime="torch")],
+        )
+    if not has_openvino():
+        raise SettingsError(missing_extra_message(Setting("runtime", "openvino"), "openvino"))
+    if is_openvino_inherited():
+        raise SettingsError(
+            Message("{runtime} cannot run in a process that was forked after OpenVINO was used", runtime="openvino"),
+            hints=[either(Hint("leave out {runtime}, so that the workers use PyTorch"), SPAWN_ADVICE)],
+        )
+    if precision == "bf16" and not has_native_bf16(device):
+        raise SettingsError(
+            Message(
+                "{precision} needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none",
+                precision="bf16",
+            ),
+            hints=[
+                either(
+                    Hint("use {precision}", precision="fp32"),
+                    Hint("{runtime}, which emulates bf16", runtime="torch"),
+                )
+            ],
+        )
 
 
 def describe_runtime(placement: Placement) -> str:
@@ -263,7 +268,7 @@ def describe_runtime(placement: Placement) -> str:
 
 
 def has_native_bf16(device: Device) -> bool:
-    """Return whether a device is known to have bf16 instructions. For a CPU, it takes OpenVINO to find out."""
+    """Return whether a device is known to have bf16 instructions. On a CPU, the check requires OpenVINO."""
     if device.type == "cuda":
         gpus, index = query_gpus(), device.index or 0
         return index < len(gpus) and gpus[index].capability >= MIN_BF16_CAPABILITY

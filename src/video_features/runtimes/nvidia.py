@@ -2,7 +2,7 @@
 
 PyTorch reports no compute mode, and nothing at all if the driver is too old for it. These calls of the CUDA driver API
 number the GPUs as PyTorch does, and create no context, so a GPU in exclusive mode stays free for a worker process.
-CUDA reports free memory only within a context, so that comes from NVML, the library behind nvidia-smi.
+CUDA reports free memory only within a context, so free memory comes from NVML, the library behind nvidia-smi.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class NvidiaGpu:
     Attributes:
         capability: Compute capability, 86 for 8.6.
         driver_cuda: The newest CUDA version that the driver supports, such as (12, 4).
-        uuid: Identifies it to NVML, which has its own order and ignores CUDA_VISIBLE_DEVICES. None before CUDA 11.4.
+        uuid: The GPU's ID in NVML, which has its own order and ignores CUDA_VISIBLE_DEVICES. None before CUDA 11.4.
     """
 
     name: str

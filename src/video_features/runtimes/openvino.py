@@ -45,8 +45,8 @@ IS_X86 = platform.machine() in ("x86_64", "AMD64")
 PRECISIONS = {"fp32": openvino.Type.f32, "bf16": openvino.Type.bf16}
 # Larger batches are no faster per input, take more memory and fill less often.
 MAX_BATCH_SIZES = {"fp32": 4, "bf16": BF16_FRAMES_PER_BATCH}
-# Per method. Each holds the activations of its passes: hundreds of megabytes for optical flow, which has one shape per
-# frame size. An evicted model is compiled again from the disk cache.
+# The limit is per method. Each compiled shape holds the activations of its passes: hundreds of megabytes for optical
+# flow, which has one shape per frame size. An evicted model is compiled again from the disk cache.
 MAX_COMPILED_SHAPES = 4
 
 
@@ -83,7 +83,7 @@ class OpenVinoRuntime:
         self._spec = spec
         self._precision = placement.precision
         self._cache = OpenVinoCache(spec.key, f"{VERSION} {platform.machine()} {placement.precision}")
-        # Build now to fail early on mismatched weights. Those of a cached model have matched before.
+        # Build now to fail early on mismatched weights. A cached model's weights were checked at its conversion.
         if model is None and not self._cache.list_shapes():
             model = spec.build()
         self._model = model
@@ -99,22 +99,28 @@ class OpenVinoRuntime:
         mark_openvino_used(self)
 
     def prepare(self, size: int) -> None:
-        """Compile the cached model for this batch size, if there is exactly one."""
+        """Compile the cached model for this batch size, if the cache has exactly one such input shape."""
         shapes = [shape for shape in self._cache.list_shapes() if _is_forward_shape(shape, size)]
-        if len(shapes) == 1:
-            with self._compile_lock:
-                if shapes[0] not in self._compiled and (compiled := self._load(shapes[0])) is not None:
-                    self._compiled[shapes[0]] = self._create_requests(compiled)
+        if len(shapes) != 1:
+            return
+        shape = shapes[0]
+        with self._compile_lock:
+            if shape not in self._compiled:
+                compiled = self._load(shape)
+                if compiled is not None:
+                    self._compiled[shape] = self._create_requests(compiled)
 
     def forward(self, rows: Sequence[Any]) -> tuple[Array, Array | None]:
-        if (outputs := self._run("forward", rows)) is None:
+        outputs = self._run("forward", rows)
+        if outputs is None:
             return self._get_torch_runtime().forward(rows)
         return outputs[0], outputs[1] if len(outputs) > 1 else None
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
-        if (outputs := self._run("encode", items)) is None:
+        outputs = self._run("encode", items)
+        if outputs is None:
             encodings, num_bytes = self._get_torch_runtime().encode(items)
-            # As arrays, because OpenVINO may take over before they are used.
+            # Return NumPy arrays, because OpenVINO may take over before the encodings are used.
             return map_leaves(encodings, lambda tensor: tensor.float().numpy()), num_bytes
         encodings = list(outputs[0]) if len(outputs) == 1 else list(zip(*outputs, strict=True))
         return encodings, sum(retained_bytes(output) for output in outputs)
@@ -125,7 +131,8 @@ class OpenVinoRuntime:
             yield NumpySession(self._call)
 
     def _call(self, method: str, inputs: Sequence[Array]) -> list[Array]:
-        if (outputs := self._infer(method, inputs)) is not None:
+        outputs = self._infer(method, inputs)
+        if outputs is not None:
             return outputs
         with self._get_torch_runtime().session() as session:
             return [session.to_numpy(output) for output in session.call(method, inputs)]
@@ -144,13 +151,15 @@ class OpenVinoRuntime:
             with timed("network"):
                 return list(request.infer(leaves, share_inputs=True).to_tuple())
         finally:
-            # Or the request would keep these inputs until its next pass, such as a key-value cache beside the next one.
+            # Otherwise the request keeps its inputs, such as an old key-value cache, alive until its next pass.
             request._inputs_data = None
             requests.put(request)
 
     def _get_requests(self, method: str, batch: Any, leaves: list[Array]) -> SimpleQueue[Any] | None:
+        """Return the infer requests for a batch's shape, compiling if needed, or None if PyTorch must run the batch."""
         shapes: list[list[Any]] = [[str(leaf.dtype), *leaf.shape] for leaf in leaves]
-        if is_unusual := self._has_unusual_length(leaves):
+        is_unusual = self._has_unusual_length(leaves)
+        if is_unusual:  # all such lengths share one model, whose last axis is dynamic
             shapes = [[*shape[:-1], None] for shape in shapes]
         shape = json.dumps([method, shapes])
         with self._compile_lock:
@@ -163,7 +172,9 @@ class OpenVinoRuntime:
             if shape not in self._compiled:
                 self._evict(method)
                 try:
-                    compiled = self._load(shape) or self._convert_once(shape, method, batch, leaves)
+                    compiled = self._load(shape)
+                    if compiled is None:
+                        compiled = self._convert_once(shape, method, batch, leaves)
                     self._compiled[shape] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
                     self._fall_back(shape, one_line_message(error), only_this_shape=is_unusual)
@@ -199,7 +210,7 @@ class OpenVinoRuntime:
             self._pending = None
 
     def convert(self, method: str, batch: Any) -> None:
-        """Leave the converted method in the cache."""
+        """Convert a method for a batch's shape, and save the result in the disk cache."""
         self._get_requests(method, batch, list(iter_leaves(batch)))
 
     def _evict(self, method: str) -> None:
@@ -218,7 +229,9 @@ class OpenVinoRuntime:
             self._unsupported_shapes.add(shape)
             return
         fallback = self._get_torch_runtime()
-        self._has_failed, self.name, self.max_rows = True, fallback.name, fallback.max_rows
+        self._has_failed = True
+        self.name = fallback.name
+        self.max_rows = fallback.max_rows
 
     def _get_torch_runtime(self) -> Runtime:
         with self._pytorch_lock:
@@ -230,14 +243,14 @@ class OpenVinoRuntime:
         return self._cache.load(shape, self._compile_file)
 
     def _compile_file(self, xml: Path) -> Any:
-        """Compile a cached model. That copies most weights into another layout, so the file's pages are given back."""
+        """Compile a cached model, then release the pages of its weights file, because compiling copies most weights."""
         with xml.with_suffix(".bin").open("rb") as file:
             if not hasattr(mmap, "MADV_DONTNEED") or not file.read(1):  # Windows, or a model without weights
                 return self._compile(_get_core().read_model(xml), self._precision)
             mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
         weights = openvino.Tensor(np.frombuffer(mapping, np.uint8), shared_memory=True)
         compiled = self._compile(_get_core().read_model(xml.read_bytes(), weights), self._precision)
-        compiled.mapped_weights = mapping  # it still refers to those that it has not copied
+        compiled.mapped_weights = mapping  # the compiled model still reads the weights that it has not copied
         mapping.madvise(mmap.MADV_DONTNEED)
         return compiled
 
@@ -245,7 +258,9 @@ class OpenVinoRuntime:
         """Convert the model, or take the conversion of another process that has started first."""
         with self._cache.lock_conversion(shape, self._spec.model):
             compiled = self._load(shape) if self._cache.contains(shape) else None
-            return compiled or self._convert(shape, method, batch, leaves)
+            if compiled is None:
+                compiled = self._convert(shape, method, batch, leaves)
+            return compiled
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""

@@ -33,7 +33,7 @@ class OpenVinoCache:
     """The conversions of one model, keyed by a `shape` string (method and input shapes). Safe across processes.
 
     Args:
-        version: Of OpenVINO, and of anything else that changes the conversion. Only `load` and `save` need it.
+        version: Identifies OpenVINO and anything else that changes the conversion. Only `load` and `save` need it.
     """
 
     def __init__(self, key: str, version: str = "") -> None:

@@ -63,7 +63,10 @@ class _ResizeAsMatmul(TorchFunctionMode):
 def _compute_resize_matrix(images: Tensor, axis: int, options: dict[str, Any]) -> Array:
     """Return (new length, old length), by resizing the height of an identity matrix as `options` resize this axis."""
     length = images.shape[axis]
-    name, same_width = ("scale_factor", 1.0) if options["size"] is None else ("size", length)
+    if options["size"] is None:
+        name, same_width = "scale_factor", 1.0
+    else:
+        name, same_width = "size", length
     height = options[name][axis] if isinstance(options[name], Sequence) else options[name]
     options = {**options, name: (height, same_width)}
     resized: Tensor = nn.functional.interpolate(torch.eye(length)[None, None], **options)
@@ -97,7 +100,7 @@ def export_to_openvino(
     """Convert a method for the shape of `batch`, whose arrays are `leaves`. Also returns PyTorch's outputs for it.
 
     With `traced_length`, the last axis is dynamic. It is traced at that length, so that the returned outputs test
-    another one.
+    a different length.
     """
     flat = _FlatMethod(model, method, batch).eval().requires_grad_(False)
 
@@ -148,9 +151,9 @@ def _without_stack_traces() -> Iterator[None]:
 
 @contextmanager
 def _without_decomposition_warnings() -> Iterator[None]:
-    """OpenVINO 2026.4 warns of operators that a newer PyTorch has dropped, through the root logger.
+    """Hide OpenVINO 2026.4's warnings about operators that a newer PyTorch has dropped.
 
-    That would also give a handler to a root logger that has none.
+    OpenVINO calls the root logger, which would install a default handler. The placeholder handler prevents that.
     """
 
     def is_relevant(record: logging.LogRecord) -> bool:

@@ -35,13 +35,13 @@ INTERPOLATION_POINTS = {
     4: (1, -1, 1 / 2, -1 / 2, 2, -2),
     5: (0, 1, -1, 1 / 2, -1 / 2, 2, -2),
 }
-MAX_TILED_AXES = 2  # with a third, the transforms would cost more than it saves
+MAX_TILED_AXES = 2  # tiling a third axis would cost more in transforms than it saves
 TRANSFORM_COST = 60  # moving and transforming one value takes as long as this many multiplications (AVX2)
 MAX_RELATIVE_COST = 0.8  # leaves a margin for other CPUs
-MIN_TILES = 32  # with fewer, the time goes into reading the weights, which grow up to fourfold
+MIN_TILES = 32  # with fewer tiles, the time goes into reading the weights, which grow up to fourfold
 MAX_STEM_CHANNELS = 4  # of an image or a flow field; removing the stride of a wider input is slow
 CHUNK_BYTES = 16 * 2**20  # of transformed tiles, which should stay in the CPU's cache
-MAX_CHUNKS = 128  # of a whole model: each takes milliseconds to compile, in every run
+MAX_CHUNKS = 128  # per model, because each chunk takes milliseconds to compile, in every run
 
 
 class Transforms(NamedTuple):
@@ -88,7 +88,7 @@ class Layer:
 
 
 def rewrite_convolutions(model: Model) -> None:
-    """Rewrite the convolutions that gain from it, in place. The model must have its constants folded."""
+    """Rewrite the convolutions that Winograd speeds up, in place. The model must have its constants folded."""
     for node in _find_convolutions(model, stride=2):
         if node.get_input_shape(1)[1] > MAX_STEM_CHANNELS:
             continue

@@ -37,7 +37,8 @@ class TorchRuntime:
     """A `Runtime` that runs one pass at a time, on all threads.
 
     Half precision uses autocast, which casts weights and activations in every call. That slows down a model whose time
-    goes into launching kernels. If it is accurate without autocast, it sets `runs_in_pure_fp16`, and is converted once.
+    goes into launching kernels. If such a model is accurate without autocast, it sets `runs_in_pure_fp16`, and its
+    weights are cast only once.
     """
 
     pads = False
@@ -100,7 +101,7 @@ class TorchRuntime:
                     raise
                 log.debug("Retrying without channels-last, which `Tensor.view` may not support: %s", error)
             self._undo_channels_last()
-        return self._run(method, inputs)  # with a new batch: the model may have modified this one
+        return self._run(method, inputs)  # stack the inputs again, because the model may have modified the batch
 
     def _undo_channels_last(self) -> None:
         self._is_channels_last = False
@@ -178,7 +179,8 @@ def allow_tf32(allowed: bool) -> Iterator[None]:
     """Set PyTorch's TF32 flags, which apply to the whole process, and restore them afterwards.
 
     Since 2.9, each operation also has an `fp32_precision`, which may be inherited from `torch.backends`. Setting an
-    older flag overwrites those, and reading one raises if they contradict it. Models and torch.compile read both kinds.
+    older flag overwrites these precisions, and reading an older flag raises an error if the precisions contradict it.
+    Models and torch.compile read both the flags and the precisions.
     """
     backends: Any = torch.backends
     gpu_operations = []

@@ -81,7 +81,7 @@ def _create_preprocessing_pool(size: int) -> ThreadPoolExecutor:
     barrier = threading.Barrier(size)  # makes each thread of the pool run `initialize` once
 
     def initialize() -> None:
-        torch.get_num_threads()  # the first call in a thread resets its thread count to the global one
+        torch.get_num_threads()  # the first call in a thread resets its thread count to the global count
         torch.set_num_threads(1)
         barrier.wait()
 
@@ -106,7 +106,7 @@ def set_num_cores(number: int) -> None:
 def get_num_cores() -> int:
     """Return the number of cores that this process uses. By default, PyTorch's thread count at the first call.
 
-    A worker of the user's program cannot know how many others there are. It takes one core, unless it was given a
+    A worker of the user's program cannot know how many workers there are. It takes one core, unless it was given a
     share: joblib sets OMP_NUM_THREADS, and the user may call `torch.set_num_threads`.
     """
     global _cores
@@ -136,7 +136,7 @@ def limit_torch_threads(*, fixes_cores: bool = True) -> Iterator[None]:
     if torch is None:
         yield
         return
-    before = torch.get_num_threads()  # the first call in a thread resets its thread count to the global one
+    before = torch.get_num_threads()  # the first call in a thread resets its thread count to the global count
     if is_user_worker() and threading.current_thread() is threading.main_thread():
         threads = 1  # after a fork, OpenMP would wait forever for this thread's helpers in the parent
     else:
@@ -180,7 +180,7 @@ def single_threaded_opencv() -> Iterator[None]:
 
 
 def _finish_warm_ups() -> None:
-    """A fork often follows `load` directly. The child must not inherit a library that is half loaded."""
+    """Wait for warm-ups before a fork, so that the child does not inherit a half-loaded library."""
     if _pools is not None:
         wait(_pools.warm_ups.copy(), MAX_FORK_DELAY_SECONDS)
 
