@@ -144,7 +144,7 @@ class FileSink:
         stored_paths = self._keep_spelling(paths, previous)
         if stored_paths != paths and not may_be_same_content(previous.source, source):
             raise OutputError(
-                f"its outputs differ only in letter case from those of {previous.source.path}",
+                f"its output name differs only in letter case from the output name of {previous.source.path}",
                 hints=["give each video an id (a CSV with the columns path and id)"],
             )
         return stored_paths

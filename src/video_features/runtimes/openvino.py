@@ -203,7 +203,8 @@ class OpenVinoRuntime:
             if compiled is None:
                 self._unsupported_shapes.add(shape)
                 cause = f"{self._spec.model} stays in PyTorch, because its conversion in the background failed"
-                log.warning(to_message(cause, hints=[Hint("{runtime} converts it here", runtime="openvino")]))
+                hint = Hint("{runtime} converts it in this process", runtime="openvino")
+                log.warning(to_message(cause, hints=[hint]))
             else:
                 self._evict(json.loads(shape)[0])
                 self._compiled[shape] = self._create_requests(compiled)

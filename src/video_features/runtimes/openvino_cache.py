@@ -135,7 +135,7 @@ def _check_digests(folder: Path) -> None:
     """Raise ValueError if a file does not match the manifest. Digests of unchanged files come from a cache."""
     for name, expected in json.loads((folder / MANIFEST).read_text(encoding="utf-8"))["sha256"].items():
         if _sha256(folder / name) != expected:
-            raise ValueError(f"the SHA-256 of {name} is not the one in {MANIFEST}")
+            raise ValueError(f"the SHA-256 of {name} does not match {MANIFEST}")
 
 
 def _sha256(file: Path) -> str:

@@ -98,7 +98,7 @@ class DatasetSink:
         saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
         if shapes and saved_shapes != list(shapes):
             raise SettingsError(
-                f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, those in {folder} have "
+                f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, but {folder} has "
                 f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
             )
         if has_texts not in (None, first.entry.has_texts):

@@ -355,7 +355,7 @@ class OutputIndex:
             self._warned_labels.add(label)
             outputs = examples[label]
             chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
-            message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
+            message = "%s has %s of the same videos with different settings: using the outputs in %s, not in %s"
             log.warning(message, self.name, label, chosen, other)
 
     @cached_property
