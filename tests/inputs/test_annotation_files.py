@@ -84,6 +84,20 @@ def test_table_decides_whether_files_are_cut(rows, starts, is_unclear, caplog) -
 
 
 @pytest.mark.parametrize(
+    ("rows", "starts", "is_reported"),
+    [
+        ("c,3,5 a,30,34 b,50,54", [3, None, None], True),  # the range passes the end of c
+        ("a,30,34 b,50,54 c,1,3", [None, None, 1], True),  # the range fits into c
+        ("c,3,5 a,1,2 b,1,3", [3, 1, 1], False),
+    ],
+)
+def test_longer_file_among_cut_clips_is_reported(rows, starts, is_reported, caplog) -> None:
+    write_clips("v/a.mp4", "v/b.mp4", "v/c.mp4")
+    assert [start for _, start, _ in read("\n".join(["video_id,start,end", *rows.split()]))] == starts
+    assert ("c.mp4; if the files are already cut" in caplog.text) == is_reported
+
+
+@pytest.mark.parametrize(
     ("rows", "starts"), [("a.mp4,0,4 a.mp4,2,6", [0, 2]), ("a.mp4,2,7 b.mp4,9,13 c.mp4,8,12", [0])]
 )
 def test_segments_follow_the_same_rule(rows, starts, installed_families) -> None:

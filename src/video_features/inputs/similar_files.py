@@ -14,7 +14,7 @@ from ..media.video_spec import TIME_RANGE_PATTERN
 from ..messages import to_message
 from ..storage.paths.locations import is_remote
 
-MAX_LOOKUPS = 10  # per run: more missing files than that are not typos
+MAX_LOOKUPS = 10  # per run; if more files are missing, typos are not the cause
 MAX_ENTRIES = 5000  # read per folder
 MIN_SIMILARITY = 0.8
 
@@ -22,14 +22,14 @@ MIN_SIMILARITY = 0.8
 class FileSuggester:
     """Adds "did you mean …?" to the first few messages about missing files.
 
-    The suggestion is only displayed. Recorded reasons do not contain it, so that failures can be grouped by them.
+    The suggestion is only displayed. It is not saved in the run log, where failures are grouped by their reason.
     """
 
     def __init__(self) -> None:
         self._num_lookups = 0
 
     def annotate(self, message: str, location: str) -> str:
-        """Return `message`, with a suggestion if `location` is a missing local file and a similar one exists."""
+        """Return `message`, with a suggestion if `location` is a missing local file and a similar file exists."""
         if self._num_lookups >= MAX_LOOKUPS or is_remote(location) or os.path.lexists(location):
             return message
         time_range = TIME_RANGE_PATTERN.fullmatch(location)

@@ -364,6 +364,10 @@ class _ListReader:
             elif verdict is Verdict.UNCLEAR:
                 unclear.append(escape_unprintable(display_location(path)))
             yield _drop_range(entry) if verdict is Verdict.CUT else entry
+        longer = detector.list_longer_files()
+        if longer:
+            count, example = pluralize(len(longer), "longer file"), escape_unprintable(display_location(longer[0]))
+            self._warn(Message("the listed range still applies to {}, such as {}", count, example, hints=[PRECUT_HINT]))
         detector.save()
         if unclear:
             count = pluralize(len(unclear), "row")

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import os
 import re
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 
 import numpy as np
 
@@ -17,13 +15,12 @@ from ..errors import (
     short_repr,
 )
 from ..media import Source, as_source
-from ..media.file_kinds import AUDIO_SUFFIXES, VIDEO_SUFFIXES, classify_file
+from ..media.file_kinds import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.identification.identity import Frames
 from ..media.sources.memory_sources import MemoryVideo
 from ..media.sources.source_paths import source_or_member_exists
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.segments import SegmentRow
-from ..storage.filesystems import glob_urls
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
     URL_PREFIX,
@@ -31,17 +28,14 @@ from ..storage.paths.locations import (
     absolute_path,
     display_location,
     is_glob,
-    is_http_url,
-    is_remote,
 )
 from ..storage.paths.member_paths import has_archive_suffix, list_later_parts
 from .scanning.archive_scan import (
     ScannedArchive,
     expand_seekable,
 )
+from .scanning.bucket_scan import expand_remote_folder, expand_remote_glob, is_remote_folder
 from .scanning.folder_scan import expand_path
-from .scanning.selection import report_left_out
-from .scanning.skip_rules import SkippedEntries
 from .tasks import ArchiveTasks as ArchiveTasks
 from .tasks import Task as Task
 from .tasks import flatten_tasks as flatten_tasks
@@ -87,26 +81,40 @@ def iter_videos(
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
         items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
-        later_parts = set[str]()  # of split archives: a glob matches them too
+        later_parts = set[str]()
         for index, item in enumerate(items):
-            found = []
-            for video in _expand_input(item, index, pattern, output_path, recursive):
-                path = video.path
-                if path not in later_parts:
-                    later_parts.update(list_later_parts(path))
-                    found.append(video)
-            if len(found) == 1 and isinstance(found[0], ScannedArchive):
-                found = [Video(found[0].source)]
-            has_videos = False
-            for video in chain.from_iterable(expand_seekable(one, pattern) for one in found):
-                has_videos = True
-                yield video
-            if found and not has_videos:  # only archives of other files: the first fails with that cause
-                yield Video(found[0].source)
+            videos = _expand_input(item, index, pattern, output_path, recursive)
+            yield from _expand_archives(_drop_later_parts(videos, later_parts), pattern)
+
+
+def _drop_later_parts(videos: list[Video], later_parts: set[str]) -> list[Video]:
+    """Keep only the first part of each split archive. `later_parts` collects the other parts, across calls."""
+    kept = []
+    for video in videos:
+        path = video.path
+        if path not in later_parts:
+            later_parts.update(list_later_parts(path))
+            kept.append(video)
+    return kept
+
+
+def _expand_archives(videos: list[Video], pattern: str | None) -> Iterator[Video]:
+    """Replace the seekable archives among one input's files with their videos."""
+    if len(videos) == 1 and isinstance(videos[0], ScannedArchive):  # a folder's only archive must have videos
+        videos = [Video(videos[0].source)]
+    has_videos = False
+    for video in videos:
+        for expanded in expand_seekable(video, pattern):
+            has_videos = True
+            yield expanded
+    if videos and not has_videos:  # no archive has videos: the task of the first archive reports this
+        yield Video(videos[0].source)
 
 
 def _name_in_memory(video: Video, default: str) -> Video:
-    return replace(video, id=getattr(video.source, "name", "") or default) if video.is_in_memory else video
+    if not video.is_in_memory:
+        return video
+    return replace(video, id=getattr(video.source, "name", "") or default)
 
 
 def _to_scanned_video(path: str | Path) -> Video:
@@ -116,6 +124,7 @@ def _to_scanned_video(path: str | Path) -> Video:
 def _expand_input(
     item: Source | Video | SegmentRow, index: int, pattern: str | None, output_path: Location | None, recursive: bool
 ) -> list[Video]:
+    """Return the videos and archives that one input stands for. `index` names an array that has no name."""
     if isinstance(item, Video):
         return [item]
     if isinstance(item, SegmentRow):
@@ -128,17 +137,21 @@ def _expand_input(
     if "{" in location and BRACE_RANGE.search(location) and not source_or_member_exists(location):
         paths = _expand_brace_range(location)
         return [video for path in paths for video in _expand_input(path, index, pattern, output_path, recursive)]
+    scanned = _scan_location(location, pattern, output_path, recursive)
+    return [Video(item)] if scanned is None else list(map(_to_scanned_video, scanned))
+
+
+def _scan_location(
+    location: str, pattern: str | None, output_path: Location | None, recursive: bool
+) -> Sequence[Path | str] | None:
+    """Return the inputs of a local or remote folder or glob, or None if the location is a single video."""
     if is_glob(location):
-        return _glob_remote(location)
-    if recursive and _is_remote_folder(location):
-        videos = _glob_remote(f"{location.rstrip('/')}/**/{pattern or '*'}")
-        selected = [video for video in videos if pattern or video.path.lower().endswith(VIDEO_SUFFIXES)]
-        selected = selected or [video for video in videos if isinstance(video, ScannedArchive)]
-        kinds = {PurePosixPath(video.path): classify_file(video.path) for video in videos}
-        report_left_out(location, kinds, [PurePosixPath(video.path) for video in selected])
-        return selected
-    files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path, recursive=recursive)
-    return [Video(item)] if files is None else list(map(_to_scanned_video, files))
+        return expand_remote_glob(location)
+    if recursive and is_remote_folder(location):
+        return expand_remote_folder(location, pattern)
+    if URL_PREFIX.match(location):
+        return None
+    return expand_path(Path(location), pattern, output_path, recursive=recursive)
 
 
 def _expand_brace_range(location: str) -> list[str]:
@@ -149,32 +162,8 @@ def _expand_brace_range(location: str) -> list[str]:
     return [f"{before}{number:0{len(first)}d}{after}" for number in range(int(first), int(last) + 1)]
 
 
-def _glob_remote(url_pattern: str) -> list[Video]:
-    """Return the footage among the matching URLs. It is recognized by its names, without a request per file."""
-    folder = url_pattern.partition("*")[0].rpartition("/")[0]
-    depth = len(PurePosixPath(folder).parts)
-    skipped = SkippedEntries(PurePosixPath(url_pattern).parts[depth:])
-    urls = {}
-    names_by_folder = defaultdict[PurePosixPath, list[str]](list)
-    for url in glob_urls(url_pattern, error=SettingsError):
-        path = PurePosixPath(*PurePosixPath(url).parts[depth:])
-        names_by_folder[path.parent].append(path.name)
-        if not skipped.add_path_if_skipped(path):
-            urls[path] = url
-    for parent, names in names_by_folder.items():
-        skipped.note_names(parent, names)
-    footage = skipped.select_footage(list(urls))
-    skipped.report(folder)
-    return [_to_scanned_video(urls[path]) for path in footage]
-
-
-def _is_remote_folder(location: str) -> bool:
-    is_listable = is_remote(location) and not is_http_url(location) and not is_glob(location)
-    return is_listable and (location.endswith("/") or not PurePosixPath(location).suffix)
-
-
 def list_given_paths(paths: VideoInputs) -> list[str]:
-    """Return the inputs that are plain paths or URLs. An iterator is not consumed, and gives none."""
+    """Return the inputs that are plain paths or URLs. For an iterator, return [] without consuming it."""
     items = paths if isinstance(paths, (list, tuple)) else [paths]
     return [os.fspath(item) for item in items if isinstance(item, (str, os.PathLike))]
 
@@ -183,7 +172,7 @@ def list_given_folders(paths: VideoInputs, *, recursive: bool) -> list[Location]
     """Return the folders among the inputs, as absolute paths or, if they are searched recursively, as URLs."""
     folders: list[Location] = []
     for path in list_given_paths(paths):
-        if recursive and _is_remote_folder(path):
+        if recursive and is_remote_folder(path):
             folders.append(path.rstrip("/"))
         elif not path.lower().endswith((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES)) and os.path.isdir(path):  # noqa: PTH112
             folders.append(absolute_path(path))

@@ -14,7 +14,7 @@ from .checks.placeholders import describe_pointer
 
 log = logging.getLogger(__name__)
 
-# "text" has the suffix of a video. An "archive" may be in a format that has to be unpacked first.
+# "text" is a text file with a video suffix, such as `index.ts`. "archive" includes unsupported formats, such as RAR.
 FileKind = Literal["video", "audio", "image", "archive", "text", "other"]
 
 # Formats that Pillow reads; HEIC needs an extra.
@@ -23,7 +23,7 @@ IMAGE_SUFFIXES = (
     *(".pbm", ".pgm", ".png", ".pnm", ".ppm", ".tga", ".tif", ".tiff", ".webp"),
 )
 PREVIEW_SUFFIXES = (".gif",)  # next to other images, a GIF is taken to be a preview of them
-# Formats that Pillow cannot read. Cameras save the raw ones next to a JPEG of the same name.
+# Formats that Pillow cannot read. Cameras save raw files next to a JPEG of the same name.
 RAW_SUFFIXES = (".arw", ".cr2", ".cr3", ".dng", ".nef", ".orf", ".raf", ".rw2")
 UNSUPPORTED_IMAGE_SUFFIXES = (*RAW_SUFFIXES, ".dpx", ".exr", ".hdr", ".jxl")
 UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".rar", ".z01", ".zipx")
@@ -42,8 +42,8 @@ AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".og
 PLAYLIST_SUFFIXES = (".m3u", ".m3u8", ".mpd")
 
 ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
-SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")  # also of TypeScript and Qt's translations, go.mod and Squirrel
-MODULE_SUFFIX = ".mod"  # of camcorders, but also of music and of compiled Fortran
+SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")  # also used for text: go.mod, TypeScript, Squirrel and Qt
+MODULE_SUFFIX = ".mod"  # used by camcorders, but also for tracker music and compiled Fortran modules
 COMPRESSION_SUFFIXES = (".bz2", ".gz", ".lz", ".lz4", ".xz", ".zst")
 # Subtitles, labels and notes, which are skipped without a warning.
 IGNORED_SUFFIXES = (
@@ -80,14 +80,15 @@ TEXT = re.compile(rb"(\xff\xfe|\xfe\xff)([\t-\r -~]\0|\0[\t-\r -~]){4}.*|[^\0-\x
 
 
 def classify_file(name: str, open_file: Callable[[], IO[bytes]] | None = None) -> FileKind:
-    """Decide by the suffix or, if that is unknown or has other uses, by the content, if there is a way to open it."""
+    """Classify a file by its suffix. If the suffix is unknown or ambiguous, use `open_file` to check the content."""
     stem, suffix = posixpath.splitext(name.lower())
     kind = KINDS_BY_SUFFIX.get(suffix)
     if kind is None and has_archive_suffix(name):
         return "archive"
     if suffix in COMPRESSION_SUFFIXES:  # `a.mp4.gz`, but not `labels.json.gz`
         return "archive" if classify_file(stem) in ("video", "archive") else "other"
-    if open_file is not None and (kind is None or suffix in ANIMATION_SUFFIXES or suffix in SHARED_SUFFIXES):
+    is_ambiguous = kind is None or suffix in ANIMATION_SUFFIXES or suffix in SHARED_SUFFIXES
+    if is_ambiguous and open_file is not None:
         with log_and_ignore(OSError, log, "Judging %s by its name", name), open_file() as file:
             return _classify_content(name, suffix, file)
     return kind or "other"
@@ -107,7 +108,7 @@ def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
             return "video"
     if VIDEO_SIGNATURE.match(head):
         return "video"
-    # With a suffix of its own, a ZIP file is a document or a checkpoint.
+    # A ZIP file with another suffix, such as .docx or .pth, is a document or a checkpoint.
     may_be_archive = not suffix or FIRST_PART_END.search(name) is not None
     return "archive" if may_be_archive and find_archive_format(head) else "other"
 

@@ -1,7 +1,7 @@
-"""Expands archives into their videos, by the rules of a folder scan.
+"""Lists the inputs in archives.
 
-Listing a sequential archive means decompressing it. So it stays one entry in a run's list, and the job that gets it
-expands it while extracting.
+Listing a sequential archive means decompressing it. So such an archive stays one entry in a run's list of inputs, and
+the job that claims the archive lists its members while extracting them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path, PurePosixPath
 from typing import TypeVar
 
@@ -20,7 +20,7 @@ from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import Archive, open_archive
 from ...media.archives.base import Member
 from ...media.archives.packed_video import PackedVideo
-from ...media.file_kinds import PREVIEW_SUFFIXES, FileKind, classify_file
+from ...media.file_kinds import classify_file
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, to_message
@@ -33,8 +33,8 @@ from ...storage.paths.member_paths import (
     suggest_unpacking,
 )
 from .folder_walk import Glob
-from .selection import is_plain_table, report_left_out, select_media
-from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, SkippedEntries
+from .selection import ARCHIVE, PARQUET_ROWS, PATTERN, Listing, is_certain_input, is_plain_table, select_inputs
+from .skip_rules import SkippedEntries
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ LAST_NUMBER = re.compile(r"\d+\D*$")
 
 
 class ScannedArchive(Video):
-    """An archive that a scan has found. Unlike one that is given by itself, it need not have videos."""
+    """An archive that a scan has found. It may lack videos, whereas an archive that the user names then fails."""
 
 
 def _open(path: str) -> tuple[Archive, MemberPath] | None:
@@ -65,7 +65,7 @@ def find_sequential_archive(path: str) -> Archive | None:
 
 
 def is_whole_archive(video: Video) -> bool:
-    """An archive with an ID or a time range is one video, of frames."""
+    """Whether an input means all videos of an archive. With an ID or a time range, it is one video of frames."""
     member_path = split_member_path(video.path)
     return member_path is not None and not member_path.name and video.id is None and not video.is_part
 
@@ -77,7 +77,7 @@ def is_unlisted(video: Video) -> bool:
 
 
 def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
-    """Expand an archive, unless it is sequential, or a folder in one. Any other video stands for itself."""
+    """Expand a seekable archive, or a folder inside any archive, into videos. Other inputs are returned unchanged."""
     member_path = split_member_path(video.path)
     if member_path is None or video.id is not None or video.is_part:
         return [video]
@@ -89,7 +89,7 @@ def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
 
 
 def _expand_folder(path: str, name: str, pattern: str | None) -> list[Video]:
-    """Return the videos of `data.zip/val` or of `data.zip/val/*.mp4`, and [] for one video."""
+    """Return the videos of `data.zip/val` or of `data.zip/val/*.mp4`, or [] if the path is a single video."""
     is_glob = "*" in name
     opened = _open(path) if is_glob or classify_file(name) == "other" else None
     if opened is None:
@@ -103,16 +103,18 @@ def _expand_folder(path: str, name: str, pattern: str | None) -> list[Video]:
         elif pattern is None and archive.has_only_frames(name):
             return []
         else:
-            scan = _MemberScan(archive, location, None if pattern is None else Glob(pattern, recursive=True), name)
+            selector = None if pattern is None else Glob(pattern, recursive=True)
+            scan = _MemberScan(archive, location, selector, name)
         videos = list(map(Video, scan.iter_paths()))
     except (OSError, MediaError):  # identifying the video reports it
         return []
-    scan.report()
-    return [*videos, Video(location)] if videos and archive.damage else videos
+    if videos and archive.damage:
+        videos.append(Video(location))  # fails with a description of the damage
+    return videos
 
 
 def list_archive_files(path: str) -> dict[str, Member]:
-    """Return the members of an archive, or of a folder in one, by their paths, like `walk_files` for a folder.
+    """Return the members of an archive, or of a folder inside an archive, keyed by their full paths.
 
     Raises:
         OSError, MediaError: The archive cannot be read.
@@ -125,7 +127,7 @@ def list_archive_files(path: str) -> dict[str, Member]:
 
 
 def expand_listed(videos: Iterable[Video], pattern: str | None) -> list[Video]:
-    """Expand the sequential archives, as far as that takes no decompressing."""
+    """Expand the sequential archives whose listings are already known. Nothing is decompressed."""
     expanded: list[Video] = []
     for video in videos:
         if is_whole_archive(video) and find_sequential_archive(video.path) and not is_unlisted(video):
@@ -136,7 +138,7 @@ def expand_listed(videos: Iterable[Video], pattern: str | None) -> list[Video]:
 
 
 def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = True) -> Iterator[Video]:
-    """Yield the videos of an archive. If it is damaged or unreadable, the archive follows, to fail with the cause."""
+    """Yield the videos of an archive. A damaged archive is then yielded too, so that its task reports the error."""
     opened = _open(video.path) if is_whole_archive(video) else None
     if opened is None:
         yield Video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
@@ -147,21 +149,22 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     try:
         selector = _get_member_selector(pattern, archive)
         scan = _MemberScan(archive, location, selector)
-        for path in scan.iter_paths():
+        for path in scan.iter_paths(warns=warns):
             has_videos = True
             yield Video(path, columns=video.columns)
     except (OSError, MediaError) as error:
         log.debug("%s cannot be listed: %s", displayed, error)
         yield Video(location)
         return
-    if warns:
-        scan.report()
-    if selector is not None and not has_videos and warns:
-        log.warning(Message("{}: no member matches {pattern}", displayed, pattern=pattern))
-    if archive.damage or not (has_videos or isinstance(video, ScannedArchive)):
+    may_be_empty = isinstance(video, ScannedArchive)
+    fails = bool(archive.damage) or not (has_videos or may_be_empty)
+    if warns and not has_videos:
+        if selector is not None:
+            log.warning(Message("{}: no member matches {pattern}", displayed, pattern=pattern))
+        elif not fails and not scan.has_nested_archives:
+            log.warning("%s: skipped, because the archive has no videos", displayed)
+    if fails:
         yield Video(location)
-    elif selector is None and not has_videos and warns and not scan.has_nested_archives:
-        log.warning("%s: skipped, because the archive has no videos", displayed)
 
 
 def _get_member_selector(pattern: str | None, archive: Archive) -> Glob | None:
@@ -186,7 +189,10 @@ def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iter
 
 
 def get_member_location(archive: str, member: Member) -> str:
-    """A row's relative path starts at the folder of its Parquet file, unless only the working directory has it."""
+    """Return a member's full path or, for a Parquet row that refers to an external file, that file's path.
+
+    A relative path is resolved against the Parquet file's folder, unless it exists only in the working directory.
+    """
     target = member.target
     if target is None:
         return join_member_path(archive, member.name)
@@ -206,38 +212,51 @@ class _MemberScan:
         self._prefix = f"{folder}/" if folder else ""
         self._skipped = SkippedEntries(() if selector is None else selector.parts)
         self._is_skipped_folder = cache(self._skipped.add_folder_if_skipped)
-        self._kinds: dict[PurePosixPath, FileKind] = {}
-        self._inputs: list[PurePosixPath] = []
         self._unreadable: list[Member] = []
-        self._optional: list[Member] = []
+        self._optional: list[Member] = []  # earlier versions of members, and further columns of a Parquet file
+        self.has_nested_archives = False
+        if archive.has_rows:
+            self._rules = PARQUET_ROWS
+        elif selector is not None:
+            self._rules = PATTERN
+        else:
+            self._rules = ARCHIVE
 
-    @property
-    def has_nested_archives(self) -> bool:
-        return "archive" in self._kinds.values()
+    def iter_paths(self, *, warns: bool = True) -> Iterator[str]:
+        """Yield the full paths of the inputs.
 
-    def iter_paths(self) -> Iterator[str]:
-        """Yield the videos, or else the audio files, or else the folders of frames.
-
-        While a sequential archive is first read, a video is yielded as soon as it is reached, if it is certain.
+        During the first pass over a sequential archive, most videos are yielded as soon as they are reached.
         """
         streamed = set[str]()
         if self._archive.is_sequential and not self._archive.is_listed:
-            for member in filter(self._is_certain, self._archive.iter_members()):
-                streamed.add(member.name)
-                yield get_member_location(self._location, member)
-        files = self.list_files()
-        self._inputs = self._select_files(files)
-        for member in (files[path] for path in self._inputs):
-            if member.name not in streamed:
-                yield get_member_location(self._location, member)
-            elif member.replaces:
-                self._warn_about_late_version(member)
-        if not self._inputs:
-            folders = {posixpath.dirname(member.name) for member in files.values()}
-            candidates = [folder for folder in self._archive.frame_folders if folder in folders]
-            for name in _select_frame_folders(self._archive, candidates, self._selector):
-                self._inputs.append(PurePosixPath(name).relative_to(self._prefix))
-                yield join_member_path(self._location, name)
+            for certain in filter(self._is_certain, self._archive.iter_members()):
+                streamed.add(certain.name)
+                yield get_member_location(self._location, certain)
+
+        members = self.list_files()
+        listing = self._build_listing(members)
+        self.has_nested_archives = "archive" in listing.files.values()
+        for path in select_inputs(listing, self._rules, warns=warns):
+            if path not in listing.files:  # a folder of frames
+                yield join_member_path(self._location, "/".join((self._prefix / path).parts))
+            elif members[path].name not in streamed:
+                yield get_member_location(self._location, members[path])
+            elif members[path].replaces:
+                self._warn_about_late_version(members[path])
+        if warns:
+            self._warn_about_unreadable_members()
+            self._warn_about_optional_members()
+
+    def _build_listing(self, members: Mapping[PurePosixPath, Member]) -> Listing[PurePosixPath]:
+        root = join_member_path(self._location, self._prefix.rstrip("/"))
+        files = {path: member.kind or "other" for path, member in members.items() if self._is_candidate(path, member)}
+        return Listing(root, files, self._skipped, partial(self._list_frame_folders, members.values()))
+
+    def _list_frame_folders(self, members: Iterable[Member]) -> list[PurePosixPath]:
+        listed_folders = {posixpath.dirname(member.name) for member in members}
+        folders = [folder for folder in self._archive.frame_folders if folder in listed_folders]
+        names = _match_frame_folders(self._archive, folders, self._selector)
+        return [PurePosixPath(name).relative_to(self._prefix) for name in names]
 
     def list_files(self) -> dict[PurePosixPath, Member]:
         """Return the readable members that are not skipped by their names."""
@@ -277,36 +296,19 @@ class _MemberScan:
     def _matches(self, path: PurePosixPath) -> bool:
         return self._selector is None or (not self._selector.is_for_folders and self._selector.matches(path))
 
+    def _is_candidate(self, path: PurePosixPath, member: Member) -> bool:
+        """Return whether a member matches the pattern. An image in a Parquet row is only a frame of an episode."""
+        is_frame = self._archive.has_rows and member.kind == "image"
+        return not is_frame and self._matches(path)
+
     def _is_certain(self, member: Member) -> bool:
-        """Return True for an input that no later member can reveal as a proxy, a preview or a partial download."""
+        """Return whether a member can be extracted before the rest of the archive has been listed."""
         path = PurePosixPath(member.name)
-        if member.problem or member.replaces or member.is_optional or not self._matches(path):
+        if member.problem or member.replaces or member.is_optional or not self._is_candidate(path, member):
             return False
-        if self._archive.has_rows:
-            return member.kind != "image"
-        if self._selector is None and (member.kind != "video" or path.suffix.lower() in PREVIEW_SUFFIXES):
-            return False
-        is_suspect = MAYBE_PROXY.search(member.name.lower()) or INTERMEDIATES.matches(path.name, is_folder=False)
-        return not is_suspect and member.kind != "text" and not self._is_skipped(path)
+        return is_certain_input(path, member.kind or "other", self._rules) and not self._is_skipped(path)
 
-    def _select_files(self, files: Mapping[PurePosixPath, Member]) -> list[PurePosixPath]:
-        kinds = {path: member.kind or "other" for path, member in files.items() if self._matches(path)}
-        if self._archive.has_rows:
-            return [path for path, kind in kinds.items() if kind != "image"]
-        if self._selector is not None:  # a pattern takes files of any kind for videos
-            return select_media(
-                {path: "text" if kind == "text" else "video" for path, kind in kinds.items()}, self._skipped
-            )
-        previews = _find_previews(kinds)
-        self._skipped.add(PREVIEWS, previews)
-        self._kinds = {path: kind for path, kind in kinds.items() if path not in previews}
-        return select_media(self._kinds, self._skipped)
-
-    def report(self) -> None:
-        """Warn about what the scan has left out."""
-        root = join_member_path(self._location, self._prefix.rstrip("/"))
-        self._skipped.report(root)
-        report_left_out(root, self._kinds, self._inputs)
+    def _warn_about_unreadable_members(self) -> None:
         displayed = escape_unprintable(display_location(self._location))
         # Without a suffix, a link may lead to a folder.
         unreadable = [one for one in self._unreadable if one.kind != "other" or not PurePosixPath(one.name).suffix]
@@ -314,6 +316,9 @@ class _MemberScan:
             count, example = pluralize(len(unreadable), "member"), escape_unprintable(unreadable[0].name)
             text = f"{displayed}: skipped {count}, such as {example}, {unreadable[0].problem}"
             log.warning(to_message(text, hints=[suggest_unpacking(displayed)]))
+
+    def _warn_about_optional_members(self) -> None:
+        displayed = escape_unprintable(display_location(self._location))
         optional = [member.name for member in self._optional if member.kind != "other"]
         if optional and not self._archive.has_rows:
             count, example = pluralize(len(optional), "earlier version"), escape_unprintable(optional[0])
@@ -341,18 +346,8 @@ def warn_skipped_columns(location: str, members: Sequence[Member]) -> None:
     log.warning(to_message(escape_unprintable(text), hints=[hint]))
 
 
-def _find_previews(files: Mapping[PurePosixPath, FileKind]) -> set[PurePosixPath]:
-    """Return the GIFs beside a video of the same name, beside images, or in an archive of audio files."""
-    videos = {path for path, kind in files.items() if kind == "video"}
-    gifs = {path for path in videos if path.suffix.lower() in PREVIEW_SUFFIXES}
-    if not gifs or (gifs == videos and "audio" in files.values()):
-        return gifs
-    stems = {path.with_suffix("") for path in videos - gifs}
-    image_folders = {path.parent for path, kind in files.items() if kind == "image"}
-    return {path for path in gifs if path.with_suffix("") in stems or path.parent in image_folders}
-
-
-def _select_frame_folders(archive: Archive, folders: list[str], selector: Glob | None) -> Iterator[str]:
+def _match_frame_folders(archive: Archive, folders: list[str], selector: Glob | None) -> Iterator[str]:
+    """Yield the folders that match the pattern. A pattern such as `img_%05d.jpg` yields `folder/img_%05d.jpg`."""
     for folder in folders:
         name = folder
         if selector is not None and selector.series is not None:
@@ -365,9 +360,10 @@ def _select_frame_folders(archive: Archive, folders: list[str], selector: Glob |
 
 
 def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequence[T]:
-    """Gather the members of each sequential archive at the first of them, in their stored order.
+    """Reorder the items so that each sequential archive can be read in one pass.
 
-    Returns `items` itself if they are in that order.
+    An archive's members move to the position of its first listed member, and are sorted as they are stored.
+    Returns `items` itself if nothing has to move.
     """
     first_indices: dict[object, int] = {}
     keys: dict[int, tuple[int, int]] = {}
@@ -405,9 +401,9 @@ class SpreadFrameDetector:
         if video is None or not video.is_frames or not video.name or self._has_warned:
             return
         location, first = display_location(video.archive.location), video.members[0].name
-        series = os.path.dirname(location), video.name, LAST_NUMBER.sub("", first)  # noqa: PTH120  # also of a URL
+        series = os.path.dirname(location), video.name, LAST_NUMBER.sub("", first)  # noqa: PTH120  # works for URLs
         other, other_first = self._first_frames.setdefault(series, (location, first))
-        if other != location and other_first != first:  # equal names are those of two videos
+        if other != location and other_first != first:  # frames with the same name belong to different videos
             self._has_warned = True
             text = f"{other} and {location} have different frames of {video.name}, and each is read as a video"
             log.warning(to_message(escape_unprintable(text), hints=["if they are one, unpack them into one folder"]))

@@ -1,11 +1,11 @@
-"""Expanding folders and glob patterns into input files, excluding the outputs of previous runs."""
+"""Lists the inputs in local folders and for local glob patterns, excluding the outputs of previous runs."""
 
 from __future__ import annotations
 
 import logging
 import os
 from collections.abc import Iterable, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
 
@@ -14,41 +14,45 @@ from ...errors import SettingsError, escape_unprintable, pluralize
 from ...media.file_kinds import (
     ANIMATION_SUFFIXES,
     AUDIO_SUFFIXES,
-    COMMON_VIDEO_SUFFIXES,
-    COMPRESSION_SUFFIXES,
     IGNORED_SUFFIXES,
     IMAGE_SUFFIXES,
     PLAYLIST_SUFFIXES,
+    PREVIEW_SUFFIXES,
+    SHARED_SUFFIXES,
     UNSUPPORTED_IMAGE_SUFFIXES,
     VIDEO_SUFFIXES,
     FileKind,
+    classify_file,
 )
 from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ...media.sources.image_folders import MAX_SCANNED_ENTRIES, walk_subfolders
 from ...messages import Hint, Message, to_message
-from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, absolute_path, is_system_file
 from ...storage.paths.member_paths import has_archive_suffix, is_archive, without_later_parts
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob
 from .selection import (
+    FLAT_FOLDER,
+    FLOW_PREVIEW_ENDING,
+    FOLDER_PATTERN,
+    FOLDER_TREE,
+    Listing,
     classify_path,
+    has_media_files,
+    is_output,
     is_plain_table,
     may_hold_videos,
-    report_left_out,
-    select_media,
-    warn_skipped_audio,
-    without_text_files,
+    select_inputs,
+    warn_skipped_containers,
 )
 from .skip_rules import SkippedEntries, find_path_rule, find_rule, is_ordinary_video
 
 log = logging.getLogger(__name__)
 
-FLOW_PREVIEW_ENDING = "_preview.mp4"
-MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
+# A folder that has such a file is one video: a sequence of frames, or a playlist with its segments.
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
-MAX_EXAMPLES = 10  # skipped files that a warning names
+VIDEO_AND_GIF_SUFFIXES: tuple[str, ...] = (*VIDEO_SUFFIXES, *PREVIEW_SUFFIXES)
 
 
 def expand_path(
@@ -57,8 +61,8 @@ def expand_path(
     """Expand a folder or a glob into sorted inputs, or return None if `path` should be treated as a single video.
 
     Args:
-        pattern: A glob for the files or frame folders inside a folder. By default, see `_scan_folder`.
-        output_path: If this is inside the folder, everything in it is excluded.
+        pattern: A glob for the files or frame folders inside a folder.
+        output_path: The run's output folder. If it is inside the input folder, its files are excluded.
         recursive: Include the videos in subfolders or, with a `pattern`, its matches at any depth.
 
     Raises:
@@ -68,37 +72,43 @@ def expand_path(
     if pattern is None and not is_glob and path.suffix.lower() in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
         return None  # without a stat call, because there may be millions of paths
     if path.is_dir():
-        if pattern is None:
-            if recursive:
-                return _scan_tree(path, output_path)
-            if videos := _list_tidy_folder(path):
-                _warn_skipped_subfolders(path, (*VIDEO_SUFFIXES, ".gif"), output_path)
-                _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
-                return videos
-            inputs = _scan_folder(path, output_path)
-            if not inputs or not os.path.isdir(inputs[0]):  # noqa: PTH112  # never raises
-                _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
-            return _without_outputs(path, inputs, output_path) if inputs else None
-        inputs = _glob(path, Glob(pattern, recursive=recursive), applies_to_members=True)
-        if not inputs and not has_archive_suffix(pattern):  # it may be meant for the members of archives
-            files = FolderWalk(path, Glob(None, recursive=recursive), output_path, warns=False).files
-            if not any(file.suffix.lower() in MEDIA_SUFFIXES for file in files):
-                inputs = sorted(file for file in files if is_archive(str(file)))
-        if not inputs:
-            hints = [] if recursive else [Hint("{recursive} searches subfolders, too", recursive=True)]
-            if pattern != "**/":
-                hints.append(Hint("{pattern} finds folders of frames", pattern="**/"))
-            raise SettingsError(Message("{}: no file in it matches {pattern}", path, pattern=pattern), hints=hints)
-        return _without_outputs(path, inputs, output_path)
+        if pattern is not None:
+            return _scan_with_pattern(path, pattern, output_path, recursive=recursive)
+        if recursive:
+            return _scan_tree(path, output_path)
+        return _scan_flat_folder(path, output_path)
     if is_glob and not os.path.lexists(path):
-        folder = next((parent for parent in path.parents if parent.is_dir()), Path())
-        inputs = _glob(folder, Glob(str(path.relative_to(folder))))
-        return _without_outputs(folder, inputs, output_path) if inputs else None
+        return _expand_glob(path, output_path)
     return None
 
 
+def _scan_flat_folder(folder: Path, output_path: Location | None) -> Sequence[Path | str] | None:
+    """Return the inputs directly in a folder, or None if the folder may itself be one video."""
+    videos = _list_tidy_folder(folder)
+    if videos:
+        _warn_skipped_subfolders(folder, VIDEO_AND_GIF_SUFFIXES, output_path)
+        _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
+        return videos
+
+    listing = _list_flat_folder(folder, output_path)
+    inputs = [] if listing is None else sorted(select_inputs(listing, FLAT_FOLDER))
+    if listing is None or not inputs:
+        _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
+        return None
+    if inputs[0] in listing.files:  # the inputs are files, so no subfolder is read
+        suffixes = VIDEO_AND_GIF_SUFFIXES
+        if listing.files[inputs[0]] == "audio":
+            suffixes += AUDIO_SUFFIXES
+        _warn_skipped_subfolders(folder, suffixes, output_path)
+        _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
+    return _without_outputs(folder, inputs, output_path)
+
+
 def _list_tidy_folder(folder: Path) -> list[str]:
-    """Return a folder's videos if its other files are only notes, and else []. This needs no `Path` for each."""
+    """Return a folder's videos if it has only ordinary videos and notes, and otherwise [].
+
+    In such a folder, `select_inputs` would take every video and report nothing. Skipping it saves a `Path` per video.
+    """
     names = []
     try:
         with os.scandir(folder) as entries:
@@ -111,17 +121,14 @@ def _list_tidy_folder(folder: Path) -> list[str]:
                     return []
     except OSError:  # the full scan takes what it can list
         return []
-    prefix = str(folder / "x").removesuffix("x")
+    prefix = str(folder / "x").removesuffix("x")  # "videos/", or "" for the working directory
     return [prefix + name for name in sorted(names, key=os.path.normcase)]
 
 
-def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
-    """Return a folder's videos, or else its audio files, or else its frame folders, and warn about the rest.
-
-    The result is empty if the folder may itself be one video, because it contains still images or a playlist.
-    """
-    files: list[Path] = []
-    folders: list[Path] = []
+def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Path] | None:
+    """List a folder without its subfolders' files. Returns None as soon as a still image or a playlist is found."""
+    kinds: dict[Path, FileKind] = {}
+    subfolders: list[Path] = []
     names: list[str] = []
     skipped = SkippedEntries()
     with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
@@ -129,52 +136,44 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
             path = folder / entry.name
             names.append(entry.name)
             if entry.is_dir():
-                folders.append(path)
+                subfolders.append(path)
+            elif is_ordinary_video(entry.name):
+                kinds[path] = "video"
             elif skipped.add_if_skipped(path, is_folder=False):
                 continue
-            elif path.suffix.lower() in SINGLE_VIDEO_SUFFIXES and not _is_multiframe_image(path):
-                # Stop early, as there may be many thousands. The image may also be a dataset's teaser.
-                sample = [*files, *(folder / other.name for other in islice(entries, MAX_SCANNED_ENTRIES))]
-                report_left_out(folder, _find_archives(sample), [])
-                return []
+            elif _is_multiframe_image(path):
+                kinds[path] = "video"
+            elif path.suffix.lower() in SINGLE_VIDEO_SUFFIXES:
+                # There may be many thousands of frames. The image may also be the teaser of a dataset of archives.
+                next_files = [folder / other.name for other in islice(entries, MAX_SCANNED_ENTRIES)]
+                warn_skipped_containers(folder, filter(may_hold_videos, [*kinds, *next_files]))
+                return None
             else:
-                files.append(path)
+                kinds[path] = _classify_by_suffix(path)
     skipped.note_names(folder, names)
-    files = skipped.select_footage(without_text_files(files, skipped))
-    skipped.report(folder)
-    videos = [path for path in files if path.suffix.lower() in VIDEO_SUFFIXES]
-    audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
-    if videos or not audio:  # in a folder of audio files, an animation is cover art
-        videos += filter(_is_multiframe_image, files)
-    # a.gif next to a.mp4 is a preview or a copy, and its output names would collide.
-    stems = {path.stem for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES}
-    videos = [path for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES or path.stem not in stems]
-    if videos and audio:
-        warn_skipped_audio(folder, len(audio))
-    inputs = videos or audio
-    if inputs:
-        _warn_skipped_subfolders(folder, (*VIDEO_SUFFIXES, ".gif") if videos else AUDIO_SUFFIXES, output_path)
-    elif not any(path.suffix.lower() == ".gif" for path in files):  # still GIFs are frames
-        inputs = _find_frame_folders(folder, folders, output_path)
-        if not inputs:
-            inputs = _select_containers(files)
-            if inputs:
-                _warn_skipped_subfolders(folder, VIDEO_SUFFIXES, output_path)
-    others = set(without_later_parts(files)) - {*videos, *audio, *inputs}
-    archives = _find_archives(others)
-    report_left_out(folder, archives, [])
-    if inputs:
-        _warn_skipped_files(folder, others.difference(archives))
-    return sorted(inputs)
+    files = {path: kinds[path] for path in without_later_parts(list(kinds))}
+    return Listing(folder, files, skipped, partial(_find_frame_folders, folder, subfolders, output_path))
+
+
+def _classify_by_suffix(path: Path) -> FileKind:
+    """Classify a file by its suffix. It is opened only if text files use the same suffix, such as `.ts`."""
+    suffix = path.suffix.lower()
+    if suffix in SHARED_SUFFIXES and classify_path(path) == "text":
+        return "text"
+    if suffix in VIDEO_SUFFIXES:
+        return "video"
+    if suffix in PREVIEW_SUFFIXES:  # a GIF need not be animated
+        return "other"
+    return classify_file(path.name)
 
 
 def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
-    """Return the videos at any depth or, if there are none, the audio files. Raises SettingsError without either."""
+    """Return the inputs at any depth below a folder. Raises SettingsError if there are none."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path)
-    files = {path: classify_path(path) for path in sorted(without_later_parts(walk.files)) if not _is_output(path)}
-    inputs = select_media(files, walk.skipped) or _select_containers(walk.files)
-    walk.skipped.report(root)
-    report_left_out(root, files, inputs)
+    files: dict[Path, FileKind] = {}
+    for path in sorted(without_later_parts(walk.files)):
+        files[path] = "other" if is_output(path) else classify_path(path)
+    inputs = select_inputs(Listing(root, files, walk.skipped), FOLDER_TREE)
     if not inputs and "archive" in files.values():
         raise SettingsError(f"{root}: has no videos outside its archives, which have to be unpacked first")
     if not inputs:
@@ -185,13 +184,43 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     return inputs
 
 
-def _select_containers(files: Iterable[Path]) -> list[Path]:
-    """Return the archives and the arrays of frames, which a scan takes only where it finds no plain videos."""
-    return sorted(path for path in files if is_archive(str(path)) or has_frames(path))
+def _scan_with_pattern(folder: Path, pattern: str, output_path: Location | None, *, recursive: bool) -> list[Path]:
+    """Return the inputs that match `--pattern` in a folder. Raises SettingsError if there are none."""
+    inputs = _scan_matches(folder, Glob(pattern, recursive=recursive), warns_about_archives=True)
+    if not inputs and not has_archive_suffix(pattern):  # the pattern may be meant for the members of archives
+        files = FolderWalk(folder, Glob(None, recursive=recursive), output_path, warns=False).files
+        if not has_media_files(files):
+            inputs = sorted(file for file in files if is_archive(str(file)))
+    if inputs:
+        return _without_outputs(folder, inputs, output_path)
+
+    hints = []
+    if not recursive:
+        hints.append(Hint("{recursive} searches subfolders, too", recursive=True))
+    if pattern != "**/":
+        hints.append(Hint("{pattern} finds folders of frames", pattern="**/"))
+    raise SettingsError(Message("{}: no file in it matches {pattern}", folder, pattern=pattern), hints=hints)
 
 
-def _find_archives(files: Iterable[Path]) -> dict[Path, FileKind]:
-    return {path: "archive" for path in files if may_hold_videos(path)}
+def _expand_glob(path: Path, output_path: Location | None) -> list[Path] | None:
+    """Return the inputs that match a path such as `videos/*.mp4`, or None if nothing matches."""
+    folder = next((parent for parent in path.parents if parent.is_dir()), Path())
+    inputs = _scan_matches(folder, Glob(str(path.relative_to(folder))))
+    return _without_outputs(folder, inputs, output_path) if inputs else None
+
+
+def _scan_matches(folder: Path, pattern: Glob, *, warns_about_archives: bool = False) -> list[Path]:
+    """Return the matching files or, if none of them is a media file, the matching folders of frames."""
+    walk = FolderWalk(folder, pattern)
+    files = {path: _classify_by_suffix(path) for path in walk.files}
+    listing = Listing(folder, files, walk.skipped, lambda: list(filter(_contains_frames, walk.folders)))
+    inputs = select_inputs(listing, FOLDER_PATTERN)
+    if has_media_files(path for path in inputs if path in files):
+        if ANY_DEPTH not in pattern.parts:
+            _warn_skipped_frame_folders(folder, sorted(walk.folders))
+        if warns_about_archives:
+            warn_skipped_containers(folder, filter(may_hold_videos, walk.other_archives))
+    return sorted(inputs)
 
 
 def _is_multiframe_image(path: Path) -> bool:
@@ -217,7 +246,7 @@ def _contains_frames(folder: Path) -> bool:
 def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Location | None) -> list[Path]:
     """Return the subfolders that contain frames, unless there are videos: then the images may be thumbnails."""
     sample = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
-    if any(path.suffix.lower() in VIDEO_SUFFIXES and not _is_output(path) for path in sample):
+    if any(path.suffix.lower() in VIDEO_SUFFIXES and not is_output(path) for path in sample):
         return []
     candidates = {path for path in subfolders if not _is_ignored_folder(path, output_path)}
     frame_folders = set(filter(_contains_frames, candidates))
@@ -231,8 +260,8 @@ def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Locat
 
 def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
     """Return True for the output folder, and for the folders that a scan skips."""
-    is_output = isinstance(output_path, Path) and absolute_path(folder) == absolute_path(output_path)
-    return is_output or find_rule(folder.name, is_folder=True) is not None
+    is_output_folder = isinstance(output_path, Path) and absolute_path(folder) == absolute_path(output_path)
+    return is_output_folder or find_rule(folder.name, is_folder=True) is not None
 
 
 def _first_subfolders(folder: Path) -> list[Path]:
@@ -250,22 +279,8 @@ def _warn_skipped_frame_folders(folder: Path, skipped: Iterable[Path], output_pa
             return
 
 
-def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
-    """Warn about files that may be videos, naming one for each extension."""
-    skipped = [path for path in sorted(files) if path.suffix.lower() not in IGNORED_SUFFIXES and not _is_output(path)]
-    if not skipped:
-        return
-    examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}
-    names = list(examples.values())[:MAX_EXAMPLES]
-    if len(skipped) > len(names):
-        names.append("…")
-    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(COMPRESSION_SUFFIXES))
-    step = Hint("to read such files, give {pattern}", pattern=f"*{max(suffixes)}") if suffixes else "unpack them"
-    log.warning(Message("{}: skipped {} ({})", folder, pluralize(len(skipped), "file"), ", ".join(names), hints=[step]))
-
-
 def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_path: Location | None) -> None:
-    """Warn if subfolders have files with these suffixes, or archives. Checks only a sample, of perhaps millions."""
+    """Warn if subfolders have files with these suffixes, or archives. Only the first entries are checked."""
     root = absolute_path(folder)
     outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
     with log_and_ignore(OSError, log, "Cannot search %s", root):  # another user's subfolder may be unreadable
@@ -277,36 +292,17 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
                 hint = Hint("give {} as an input too", folder / name.parent)
             else:
                 continue
-            if path.is_file() and not find_path_rule(name) and not _is_output(path):
+            if path.is_file() and not find_path_rule(name) and not is_output(path):
                 log.warning(to_message(f"{folder}: skipped subfolders, with {name}", hints=[hint]))
                 return
-
-
-def _glob(folder: Path, pattern: Glob, *, applies_to_members: bool = False) -> list[Path]:
-    """Return the matching files or, if none of them is a media file, the matching folders of frames."""
-    walk = FolderWalk(folder, pattern)
-    files = walk.skipped.select_footage(without_text_files(walk.files, walk.skipped))
-    folders = walk.folders
-    walk.skipped.report(folder)
-    if any(path.suffix.lower() in MEDIA_SUFFIXES for path in files):  # next to videos, images may be thumbnails
-        if ANY_DEPTH not in pattern.parts:
-            _warn_skipped_frame_folders(folder, sorted(folders))
-        if applies_to_members:
-            report_left_out(folder, _find_archives(walk.other_archives), [])
-        return sorted(files)
-    frame_folders = sorted(filter(_contains_frames, folders))
-    if frame_folders:
-        archives = _find_archives(files)
-        report_left_out(folder, archives, [])
-        _warn_skipped_files(folder, set(files).difference(archives))
-        return frame_folders
-    return sorted(files)
 
 
 def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location | None) -> list[Path]:
     """Drop the outputs of previous runs, and all files in `output_path`. Raises SettingsError if nothing is left."""
     matches = list(files)
-    files = [path for path in matches if not _is_output(path)] or list(filter(has_frames, matches))
+    files = [path for path in matches if not is_output(path)]
+    if not files:  # a NumPy file may hold frames instead of features
+        files = list(filter(has_frames, matches))
     if not files:
         raise SettingsError(f"{folder}: all matching files are outputs of previous runs")
     if not isinstance(output_path, Path):
@@ -329,13 +325,3 @@ def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location 
             raise SettingsError(text)
         log.warning("%s", text)
     return others
-
-
-def _is_output(path: Path) -> bool:
-    """Return True for arrays, sidecar files, run logs, and flow previews that have a sidecar."""
-    if path.name.endswith(FLOW_PREVIEW_ENDING):
-        sidecar = path.with_name(f"{path.name.removesuffix(FLOW_PREVIEW_ENDING)}{SIDECAR_SUFFIX}")
-        return sidecar.exists() and '"feature"' in sidecar.read_text(encoding="utf-8", errors="replace")
-    if path.suffix.lower() in COMMON_VIDEO_SUFFIXES:
-        return False
-    return path.suffix in {SIDECAR_SUFFIX, f"{SIDECAR_SUFFIX}l", *(format.suffix for format in list_array_formats())}

@@ -1,4 +1,4 @@
-"""Walks a folder tree, optionally by a glob, and says which paths such a walk covers."""
+"""Matches glob patterns, walks the folders that a pattern leads into, and checks which paths such a walk covers."""
 
 from __future__ import annotations
 
@@ -31,25 +31,27 @@ Positions = frozenset[int]  # the indices of a pattern's parts that the next nam
 class Glob:
     """A pattern as in `Path.glob`, which is matched name by name. Its suffix matches in any case: cameras write A.MP4.
 
+    The state of a match is a set of positions in the pattern, because `**` can match any number of folders:
+
+        **/val/*.mp4    at the start {0, 1}    after the folder val {0, 1, 2}    after a.mp4 {3}, which is complete
+
     Args:
-        pattern: By default, all files.
+        pattern: By default, all files match.
         recursive: Match at any depth.
 
     Attributes:
         parts: The pattern's folders and name.
-        prefix: Its first folders, as far as they have no wildcards.
-        is_for_folders: Whether it matches no files, like `*/`.
-        series: For a name such as `img_%05d.jpg`, what its images match.
+        prefix: The pattern's folders before the first wildcard.
+        is_for_folders: Whether the pattern matches only folders, like `*/`.
+        series: For a name such as `img_%05d.jpg`, a regular expression for the names of the images.
     """
 
     def __init__(self, pattern: str | None, *, recursive: bool = False) -> None:
         text = "*" if pattern is None else pattern
-        parts = PurePath(text).parts
-        if not parts or PurePath(text).anchor or any(ANY_DEPTH in part and part != ANY_DEPTH for part in parts):
-            cause = "it must be a relative path, and ** a whole name in it"
-            raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
+        parts = _split_pattern(text)
         self.series = compile_template(parts[-1]) if is_series_path(text) else None
-        recursive = recursive or (self.series is not None and len(parts) == 1)  # frames are in a folder per video
+        if self.series is not None and len(parts) == 1:  # each video has its own folder of frames
+            recursive = True
         self.parts = (ANY_DEPTH, *parts) if recursive and parts[0] != ANY_DEPTH else parts
         self.prefix = tuple(takewhile(lambda part: not glob.has_magic(part), self.parts[:-1]))
         self.is_for_folders = text.endswith("/") or parts[-1] == ANY_DEPTH
@@ -57,7 +59,7 @@ class Glob:
         self.start = self._with_empty_matches({len(self.prefix)})  # in the folder `prefix`
 
     def advance(self, positions: Positions, name: str, *, is_folder: bool) -> Positions:
-        """Return the positions after an entry of a folder."""
+        """Match one more name of a path, and return the new positions. An empty set means that the match failed."""
         after = set()
         for position in positions - {len(self.parts)}:
             part = self._globs[position]
@@ -81,10 +83,20 @@ class Glob:
         return self.is_complete(positions)
 
     def _with_empty_matches(self, positions: set[int]) -> Positions:
+        """Add the position after each reached `**`, which may also match no folder at all."""
         for position, part in enumerate(self.parts):
             if part == ANY_DEPTH and position in positions:
                 positions.add(position + 1)
         return frozenset(positions)
+
+
+def _split_pattern(pattern: str) -> tuple[str, ...]:
+    path = PurePath(pattern)
+    misuses_any_depth = any(ANY_DEPTH in part and part != ANY_DEPTH for part in path.parts)
+    if not path.parts or path.anchor or misuses_any_depth:
+        cause = "it must be a relative path, and ** a whole name in it"
+        raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
+    return path.parts
 
 
 def _ignore_case(suffix: re.Match[str]) -> str:
@@ -94,12 +106,12 @@ def _ignore_case(suffix: re.Match[str]) -> str:
 class FolderWalk:
     """Lists what a glob matches below a folder, except for the names that are skipped. Unreadable folders are warnings.
 
-    Links to folders are followed: under `**`, to each folder once.
+    Symlinks to folders are followed. With `**` in the pattern, each link target is visited only once.
 
     Attributes:
         files: The matching files.
         folders: The matching folders.
-        other_archives: The archives beside them, which the pattern does not match.
+        other_archives: The archives in the searched folders that the pattern does not match.
         skipped: What the skip rules have left out.
         errors: Why some folders could not be listed.
     """
@@ -116,47 +128,66 @@ class FolderWalk:
         start = root.joinpath(*pattern.prefix)
         self._real_start = Path(os.path.realpath(start))
         self._linked = set[Path]()
+        self._walk(start)
+
+    def _walk(self, start: Path) -> None:
+        """Visit the folders depth-first, in alphabetical order."""
+        pattern = self._pattern
         pending = [(start, pattern.start)]
         while pending:
             folder, positions = pending.pop()
             if pattern.is_complete(positions) and (folder != start or os.path.isdir(start)):  # noqa: PTH112
                 self.folders.append(folder)
-            if min(positions) < len(pattern.parts):
+            if min(positions) < len(pattern.parts):  # the pattern can still match something inside the folder
                 pending += reversed(list(self._visit(folder, positions)))
 
     def _visit(self, folder: Path, positions: Positions) -> Iterator[tuple[Path, Positions]]:
-        """Note the files of a folder, and yield the subfolders to visit."""
+        """Collect the matching files of a folder, and yield the subfolders to visit."""
+        entries = self._list_entries(folder)
+        names = [entry.name for entry in entries]
+        self.skipped.note_names(folder, names)
+        is_at_last_part = len(self._pattern.parts) - 1 in positions
+        if is_at_last_part:
+            self._add_series(folder, names)
+        for entry in entries:
+            is_folder = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
+            next_positions = self._pattern.advance(positions, entry.name, is_folder=is_folder)
+            if is_folder:
+                if next_positions and self._enter_folder(folder / entry.name, is_link=entry.is_symlink()):
+                    yield folder / entry.name, next_positions
+            elif self._pattern.is_complete(next_positions) and not self._pattern.is_for_folders:
+                self._add_file(folder / entry.name, is_link=entry.is_symlink())
+            elif is_at_last_part and has_archive_suffix(entry.name) and not entry.name.startswith("."):
+                self.other_archives.append(folder / entry.name)
+
+    def _list_entries(self, folder: Path) -> list[os.DirEntry[str]]:
         try:
-            entries = _list_folder(folder)
-        except (FileNotFoundError, NotADirectoryError):  # just removed, or named by the pattern
-            return
+            return _list_folder(folder)
+        except (FileNotFoundError, NotADirectoryError):  # just removed, or the pattern names a missing folder
+            return []
         except OSError as error:
             self._warn_unreadable(folder, error.strerror)
             self.errors.append(error)
-            return
-        self.skipped.note_names(folder, [entry.name for entry in entries])
+            return []
+
+    def _add_series(self, folder: Path, names: list[str]) -> None:
+        """For a pattern such as `img_%05d.jpg`, add `folder/img_%05d.jpg` if the folder has such images."""
         series = self._pattern.series
-        is_at_name = len(self._pattern.parts) - 1 in positions
-        if series is not None and is_at_name and any(series.fullmatch(entry.name) for entry in entries):
+        if series is not None and any(map(series.fullmatch, names)):
             self.files.append(folder / self._pattern.parts[-1])
-        for entry in entries:
-            is_folder = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
-            after = self._pattern.advance(positions, entry.name, is_folder=is_folder)
-            is_matching_file = self._pattern.is_complete(after) and not self._pattern.is_for_folders
-            if not (after if is_folder else is_matching_file):
-                if not is_folder and is_at_name and has_archive_suffix(entry.name) and not entry.name.startswith("."):
-                    self.other_archives.append(folder / entry.name)
-                continue
-            path = folder / entry.name
-            is_output_folder = is_folder and absolute_path(path) == self._outputs
-            if is_output_folder or self.skipped.add_if_skipped(path, is_folder=is_folder):
-                continue
-            if not is_folder:
-                self.files.append(path)
-                if entry.is_symlink() and not path.suffix and not os.path.exists(path):  # noqa: PTH110
-                    self._warn_unreadable(path, "a broken symlink")  # perhaps to a disk that is not mounted
-            elif not entry.is_symlink() or self._follow_link(path):
-                yield path, after
+
+    def _add_file(self, path: Path, *, is_link: bool) -> None:
+        if self.skipped.add_if_skipped(path, is_folder=False):
+            return
+        self.files.append(path)
+        if is_link and not path.suffix and not os.path.exists(path):  # noqa: PTH110
+            self._warn_unreadable(path, "a broken symlink")  # perhaps to a disk that is not mounted
+
+    def _enter_folder(self, path: Path, *, is_link: bool) -> bool:
+        """Return whether to visit a subfolder. A folder that a skip rule excludes is added to `skipped`."""
+        if absolute_path(path) == self._outputs or self.skipped.add_if_skipped(path, is_folder=True):
+            return False
+        return not is_link or self._follow_link(path)
 
     def _warn_unreadable(self, folder: Path, cause: str | None) -> None:
         if self._warns:
@@ -187,7 +218,7 @@ def _check_searchable(folder: Path) -> None:
 
 
 def walk_files(root: Path) -> list[Path]:
-    """Return the files below a folder, except for those that are skipped by their name or their folder's."""
+    """Return the files below a folder, without the files and subfolders that the skip rules exclude by name."""
     return FolderWalk(root, Glob(None, recursive=True)).files
 
 
@@ -204,7 +235,7 @@ class ScanCoverage(NamedTuple):
 
     @property
     def is_covered(self) -> bool:
-        """Only then does a missing file mean that the video is gone."""
+        """Whether the scan reaches the path, so that a missing file means that the video was deleted."""
         return self.is_selected and self.unreadable is None
 
 
@@ -223,6 +254,6 @@ def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recu
                 os.scandir(path).close()
         except OSError as error:
             is_absent = error.errno in (errno.ENOENT, errno.ENOTDIR) and not os.path.islink(path)  # noqa: PTH114
-            is_deleted = is_absent and depth > 0
+            is_deleted = is_absent and depth > 0  # a missing input folder may be an unmounted disk
             return ScanCoverage(is_selected=True, unreadable=None if is_deleted else path)
     return ScanCoverage(is_selected=True)

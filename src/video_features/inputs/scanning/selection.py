@@ -1,34 +1,396 @@
-"""The one rule for which files of a tree are its inputs, whether a folder or an archive lists them."""
+"""Selects the inputs among the files that a scan has listed, and reports the files that it leaves out.
+
+Folders, archives and object storage all call `select_inputs`. The ways in which they differ are the `SelectionRules`
+below, which docs/inputs.md shows as a table. Changing a rule changes which videos users' existing commands extract.
+"""
 
 from __future__ import annotations
 
 import logging
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path, PurePath, PurePosixPath
-from typing import IO
+from typing import IO, Generic, Literal
 
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import open_archive
-from ...media.file_kinds import ANIMATION_SUFFIXES, SHARED_SUFFIXES, FileKind, classify_file
+from ...media.file_kinds import (
+    ANIMATION_SUFFIXES,
+    AUDIO_SUFFIXES,
+    COMMON_VIDEO_SUFFIXES,
+    COMPRESSION_SUFFIXES,
+    IGNORED_SUFFIXES,
+    IMAGE_SUFFIXES,
+    PREVIEW_SUFFIXES,
+    VIDEO_SUFFIXES,
+    FileKind,
+    classify_file,
+)
+from ...media.formats.npy import has_frames
+from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...media.sources.source_paths import source_exists
 from ...messages import AnyHint, Hint, Message, name_choices
+from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, display_location, is_remote
 from ...storage.paths.member_paths import (
     PART_NAME,
+    has_archive_suffix,
     is_archive,
     split_member_path,
     strip_archive_suffix,
     suggest_unpacking,
 )
-from .skip_rules import TEXT_FILES, PathT, SkippedEntries
+from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, PathT, SkippedEntries
 
 log = logging.getLogger(__name__)
 
 NUMBER = re.compile(r"\d+")
+FLOW_PREVIEW_ENDING = "_preview.mp4"
+MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
+MAX_EXAMPLES = 10  # skipped files that a warning names
+
+# "containers" are archives, and NumPy files of frames.
+InputGroup = Literal["videos", "audio", "frame folders", "containers", "all files", "all files if any is media"]
+PreviewRule = Literal["none", "copies and cover art", "GIFs beside other media", "all GIFs"]
+
+
+@dataclass(frozen=True)
+class Listing(Generic[PathT]):
+    """The entries of a folder, an archive or a prefix in object storage.
+
+    Attributes:
+        root: The location that was listed.
+        files: The kind of each file, in reading order. Only the files of a local folder are `Path` objects.
+        skipped: The entries that were not listed because of their names, such as recycle bins.
+        list_frame_folders: Lists the folders of images. It is called only if needed, because it may be slow.
+    """
+
+    root: Location
+    files: Mapping[PathT, FileKind]
+    skipped: SkippedEntries
+    list_frame_folders: Callable[[], list[PathT]] = list
+
+
+@dataclass(frozen=True)
+class SelectionRules:
+    """How one kind of scan selects its inputs.
+
+    Attributes:
+        priority: The inputs are the first of these groups that is not empty.
+        previews: Which videos are skipped as previews of other files.
+        by_suffix: Whether videos were recognized by suffix, and not by content. Any other file may then be a video, so
+            it can be a proxy or the original of a proxy, and a warning names it if it is left out.
+        root_may_be_video: Whether the listed folder is itself read as a video of frames if it has no inputs.
+        applies_skip_rules: Whether text files, proxies and unfinished downloads are skipped.
+    """
+
+    priority: tuple[InputGroup, ...]
+    previews: PreviewRule = "none"
+    by_suffix: bool = False
+    root_may_be_video: bool = False
+    applies_skip_rules: bool = True
+
+
+FLAT_FOLDER = SelectionRules(
+    ("videos", "audio", "frame folders", "containers"),
+    previews="copies and cover art",
+    by_suffix=True,
+    root_may_be_video=True,
+)
+FOLDER_TREE = SelectionRules(("videos", "audio", "containers"))
+ARCHIVE = SelectionRules(("videos", "audio", "frame folders"), previews="GIFs beside other media")
+PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
+BUCKET = SelectionRules(("videos", "containers"), previews="all GIFs", by_suffix=True)
+# A pattern selects files of any kind. In a local folder, `*` may also match frame folders and the notes beside them.
+PATTERN = SelectionRules(("all files", "frame folders"), by_suffix=True)
+FOLDER_PATTERN = SelectionRules(("all files if any is media", "frame folders", "all files"), by_suffix=True)
+
+
+def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True) -> list[PathT]:
+    """Return the inputs among the listed entries, and warn about the other entries that may hold video or audio."""
+    files = _list_candidates(listing, rules)
+    inputs: list[PathT] = []
+    for group in rules.priority:
+        if group == "frame folders" and rules.root_may_be_video and any(map(_is_gif, files)):
+            break  # the GIFs are not animated, so they are the frames of the root folder
+        inputs = _list_group(group, files, listing, rules)
+        if inputs:
+            break
+    if warns:
+        listing.skipped.report(listing.root)
+        _report_unselected(listing.root, files, inputs, rules)
+    return inputs
+
+
+def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> bool:
+    """Return whether a file can be extracted before the rest of its archive has been listed.
+
+    A file has to wait if a later file could reveal that it is a proxy, a preview or an intermediate of a download.
+    """
+    if not rules.applies_skip_rules:
+        return True
+    if MAYBE_PROXY.search(path.as_posix().lower()) or INTERMEDIATES.matches(path.name, is_folder=False):
+        return False
+    if rules.priority[0] == "all files":
+        return kind != "text"
+    return kind == "video" and not _is_gif(path)
+
+
+def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[PathT, FileKind]:
+    """Return the files that the skip rules leave, with their kinds. Previews no longer count as videos."""
+    files = dict(listing.files)
+    if not rules.applies_skip_rules:
+        return files
+    text_files = _list_kind(files, "text")
+    listing.skipped.add(TEXT_FILES, text_files)
+    for path in text_files:
+        del files[path]
+    if rules.by_suffix:
+        footage = listing.skipped.select_footage(list(files))
+        if len(footage) < len(files):
+            files = {path: files[path] for path in footage}
+
+    previews = _find_previews(files, rules.previews)
+    for path in previews:
+        files[path] = "other"
+    if not rules.by_suffix:  # a scan by suffix reports previews together with the files of unknown kinds
+        listing.skipped.add(PREVIEWS, previews)
+    return files
+
+
+def _list_group(
+    group: InputGroup, files: Mapping[PathT, FileKind], listing: Listing[PathT], rules: SelectionRules
+) -> list[PathT]:
+    match group:
+        case "videos" | "audio":
+            media = _list_kind(files, "video" if group == "videos" else "audio")
+            if rules.by_suffix:  # `_list_candidates` has already dropped the proxies and unfinished downloads
+                return media
+            return listing.skipped.select_footage(media)
+        case "frame folders":
+            return listing.list_frame_folders()
+        case "containers":
+            return [path for path in files if _is_container(path)]
+        case "all files":
+            return list(files)
+        case "all files if any is media":
+            return list(files) if has_media_files(files) else []
+
+
+def _list_kind(files: Mapping[PathT, FileKind], wanted: FileKind) -> list[PathT]:
+    return [path for path, kind in files.items() if kind == wanted]
+
+
+def _find_previews(files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[PathT]:
+    match rule:
+        case "none":
+            return []
+        case "copies and cover art":
+            return _find_copies_and_cover_art(files)
+        case "GIFs beside other media":
+            return _find_gifs_beside_media(files)
+        case "all GIFs":
+            return list(filter(_is_gif, files))
+
+
+def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
+    """Return the animations in a folder of audio files, or else the copies of videos in rarer formats.
+
+    A copy such as `a.gif` or `a.vob` beside `a.mp4` would get the same output name as the original.
+    """
+    videos = _list_kind(files, "video")
+    has_only_animations = not any(path.suffix.lower() in VIDEO_SUFFIXES for path in videos)
+    if has_only_animations and "audio" in files.values():
+        return videos
+    rare = [path for path in videos if path.suffix.lower() not in COMMON_VIDEO_SUFFIXES]
+    if not rare:
+        return []
+    common_stems = {path.stem for path in set(videos).difference(rare)}
+    return [path for path in rare if path.stem in common_stems]
+
+
+def _find_gifs_beside_media(files: Mapping[PathT, FileKind]) -> list[PathT]:
+    """Return the GIFs beside a video of the same name, beside images, or in an archive of audio files."""
+    videos = _list_kind(files, "video")
+    gifs = list(filter(_is_gif, videos))
+    if not gifs:
+        return []
+    if gifs == videos and "audio" in files.values():
+        return gifs
+    video_stems = {path.with_suffix("") for path in videos if not _is_gif(path)}
+    image_folders = {path.parent for path in _list_kind(files, "image")}
+    return [path for path in gifs if path.with_suffix("") in video_stems or path.parent in image_folders]
+
+
+def _report_unselected(
+    root: Location, files: Mapping[PathT, FileKind], inputs: Collection[PathT], rules: SelectionRules
+) -> None:
+    """Warn about the files that were not selected: audio, then archives and image folders, then all the rest."""
+    selected = set(inputs)
+    left_out = {path: kind for path, kind in files.items() if path not in selected}
+    audio = _list_kind(left_out, "audio")
+    if audio and any(files.get(path) == "video" for path in inputs):
+        hint = Hint("select them with {pattern}")
+        count = pluralize(len(audio), "audio file")
+        log.warning(Message("{}: skipped {} next to videos", _display(root), count, hints=[hint]))
+        audio = []
+
+    archives = _list_kind(left_out, "archive")
+    frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
+    possible_inputs = _list_possible_clips(single_images, rules)
+    if rules.by_suffix:
+        unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
+        archives += unnamed_archives
+        possible_inputs += [*audio, *unknown]
+    warn_skipped_containers(root, archives, frame_folders)
+    if inputs or not rules.root_may_be_video:
+        _warn_skipped_files(root, possible_inputs)
+
+
+def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
+    """Return the unselected folders that have a numbered series of images, and the images in other folders.
+
+    An image that is named after an input is a thumbnail, and is ignored.
+    """
+    if not images:
+        return set(), []
+    input_keys = {_get_sample_key(path) for path in inputs if path.suffix}
+    images = [path for path in images if _get_sample_key(path) not in input_keys and path.parent not in inputs]
+    series_lengths = Counter((path.parent, NUMBER.sub("0", path.name)) for path in images)
+    folders = {folder for (folder, _), length in series_lengths.items() if length > 1}
+    return folders, [path for path in images if path.parent not in folders]
+
+
+def _get_sample_key(path: PurePath) -> str:
+    return path.name.partition(".")[0]
+
+
+def _list_possible_clips(images: Iterable[PathT], rules: SelectionRules) -> list[PathT]:
+    """Return the images that may have several frames, because the scan has not opened them."""
+    suffixes = set(TIFF_SUFFIXES)
+    if rules.by_suffix:
+        suffixes.update(ANIMATION_SUFFIXES)
+    return [path for path in images if path.suffix.lower() in suffixes]
+
+
+def _split_off_archives(files: Iterable[PathT]) -> tuple[list[PathT], list[PathT]]:
+    """Return the local files that are archives by their content, and the remaining files."""
+    archives: list[PathT] = []
+    others: list[PathT] = []
+    for path in files:
+        if isinstance(path, Path) and may_hold_videos(path):
+            archives.append(path)
+        else:
+            others.append(path)
+    return archives, others
+
+
+def warn_skipped_containers(
+    root: Location, archives: Iterable[PurePath], frame_folders: Collection[PurePath] = ()
+) -> None:
+    """Log one warning about skipped archives and folders of images, with a hint on how to read each kind."""
+    groups = _describe_archives(root, _without_tables(archives))
+    if frame_folders:
+        groups[_describe(frame_folders, "image folder")] = _suggest_reading_frames(root, frame_folders)
+    if groups:
+        hints = list(groups.values())
+        log.warning(Message("{}: skipped what may hold videos: {}", _display(root), ", ".join(groups), hints=hints))
+
+
+def _describe_archives(root: Location, archives: Collection[PurePath]) -> dict[str, AnyHint]:
+    """Return a description such as "2 archives (a.zip, …)" for each kind of skipped archive, with its hint."""
+    if not archives:
+        return {}
+    outer = split_member_path(str(root))
+    if outer is not None:
+        return {_describe(archives, "nested archive"): suggest_unpacking(display_location(outer.archive))}
+
+    groups: dict[str, AnyHint] = {}
+    readable = list(filter(_is_readable_archive, archives))
+    if readable:
+        patterns = sorted({_get_pattern(path.name) for path in readable})
+        groups[_describe(readable, "archive")] = Hint("{} reads the archives", name_choices("pattern", patterns))
+    unsupported = set(archives).difference(readable)
+    if unsupported:
+        example = min(unsupported)
+        name = example.name if is_remote(str(root)) else str(example)
+        groups[_describe(unsupported, "unsupported archive")] = suggest_unpacking(name)
+    return groups
+
+
+def _suggest_reading_frames(root: Location, frame_folders: Collection[PurePath]) -> AnyHint:
+    member = split_member_path(str(root))
+    if member is None and is_remote(str(root)):
+        return "to read folders of frames, download them or pack them into an archive"
+    is_whole_archive = member is not None and not member.name
+    if is_whole_archive and set(frame_folders) == {PurePosixPath()}:  # no path names only the top-level frames
+        return suggest_unpacking(_display(root))
+    return Hint("{pattern} reads folders of frames", pattern="**/")
+
+
+def _warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
+    """Warn about files that may be inputs, with one example for each suffix. Notes and outputs are ignored."""
+    skipped = sorted(path for path in files if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
+    if not skipped:
+        return
+    examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}
+    names = list(examples.values())[:MAX_EXAMPLES]
+    if len(skipped) > len(names):
+        names.append("…")
+    count = pluralize(len(skipped), "file")
+    hint = _suggest_pattern(set(examples))
+    log.warning(Message("{}: skipped {} ({})", _display(root), count, ", ".join(names), hints=[hint]))
+
+
+def _suggest_pattern(suffixes: set[str]) -> AnyHint:
+    """Suggest a pattern for one of the suffixes, preferably for a known media format."""
+    readable = suffixes & MEDIA_SUFFIXES
+    if not readable:
+        readable = suffixes.difference(COMPRESSION_SUFFIXES)
+    if not readable:
+        return "unpack them"
+    return Hint("to read such files, give {pattern}", pattern=f"*{max(readable)}")
+
+
+def _display(root: Location) -> str:
+    return escape_unprintable(display_location(root))
+
+
+def _describe(paths: Collection[PurePath], noun: str) -> str:
+    more = ", …" if len(paths) > 1 else ""
+    return f"{pluralize(len(paths), noun)} ({escape_unprintable(min(paths).name or '.')}{more})"
+
+
+def _get_pattern(archive_name: str) -> str:
+    part = PART_NAME.search(archive_name)
+    return "*" + (part[0] if part else archive_name.removeprefix(strip_archive_suffix(archive_name)))
+
+
+def _without_tables(archives: Iterable[PathT]) -> list[PathT]:
+    """Drop the Parquet files without media. Only the first file of a numbered series is opened, to save time."""
+    is_table: dict[str, bool] = {}
+    kept = []
+    for path in archives:
+        series = NUMBER.sub("0", str(path))
+        if series not in is_table:
+            is_table[series] = isinstance(path, Path) and is_plain_table(str(path))
+        if not is_table[series]:
+            kept.append(path)
+    return kept
+
+
+def is_plain_table(location: str) -> bool:
+    """Return whether a file is a Parquet table without a column of videos, audio or frames."""
+    if not display_location(location).lower().endswith(".parquet"):
+        return False
+    try:
+        return not open_archive(location).may_have_videos()
+    except (OSError, MediaError):  # perhaps for lack of pyarrow; video2dataset writes a table beside each shard
+        return source_exists(location.removesuffix(".parquet") + ".tar")
 
 
 def classify_path(path: Path) -> FileKind:
@@ -46,106 +408,27 @@ def _open_regular_file(path: Path) -> IO[bytes]:
     return path.open("rb", SMALL_BUFFER_BYTES)
 
 
-def without_text_files(files: Iterable[Path], skipped: SkippedEntries) -> list[Path]:
-    """For a scan that goes by names: drop the text files that have the suffix of a video."""
-    kept = []
-    for path in files:
-        if path.suffix.lower() in SHARED_SUFFIXES and classify_path(path) == "text":
-            skipped.add(TEXT_FILES, [path])
-        else:
-            kept.append(path)
-    return kept
+def has_media_files(files: Iterable[PurePath]) -> bool:
+    return any(path.suffix.lower() in MEDIA_SUFFIXES for path in files)
 
 
-def select_media(files: Mapping[PathT, FileKind], skipped: SkippedEntries) -> list[PathT]:
-    """Return the footage among the videos or, if there is none, among the audio files."""
-    skipped.add(TEXT_FILES, _list_kind(files, "text"))
-    return skipped.select_footage(_list_kind(files, "video")) or skipped.select_footage(_list_kind(files, "audio"))
+def _is_gif(path: PurePath) -> bool:
+    return path.suffix.lower() in PREVIEW_SUFFIXES
 
 
-def _list_kind(files: Mapping[PathT, FileKind], wanted: FileKind) -> list[PathT]:
-    return [path for path, kind in files.items() if kind == wanted]
+def _is_container(path: PurePath) -> bool:
+    return _is_readable_archive(path) or (isinstance(path, Path) and has_frames(path))
 
 
-def report_left_out(root: Location, files: Mapping[PathT, FileKind], inputs: Collection[PathT]) -> None:
-    """Warn about the files of a tree that are not among its inputs, and may hold videos or audio."""
-    displayed = escape_unprintable(display_location(root))
-    selected = set(inputs)
-    others = {path: kind for path, kind in files.items() if kind != "video" and path not in selected}
-    audio = _list_kind(others, "audio")
-    if audio and any(files.get(path) == "video" for path in inputs):
-        warn_skipped_audio(displayed, len(audio))
-
-    archives = _without_tables(_list_kind(others, "archive"))
-    outer = split_member_path(str(root))
-    readable = [path for path in archives if outer is None and is_archive(str(path))]
-    unreadable = set(archives).difference(readable)
-    frame_folders = _list_frame_folders(_list_kind(others, "image"), selected)
-    counts = []
-    hints: list[AnyHint] = []
-    if readable:
-        counts.append(_describe(readable, "archive"))
-        patterns = sorted({_get_pattern(path.name) for path in readable})
-        hints.append(Hint("{} reads the archives", name_choices("pattern", patterns)))
-    if unreadable and outer is not None:
-        counts.append(_describe(unreadable, "nested archive"))
-        hints.append(suggest_unpacking(display_location(outer.archive)))
-    elif unreadable:
-        counts.append(_describe(unreadable, "unsupported archive"))
-        hints.append(suggest_unpacking(min(unreadable).name if is_remote(displayed) else str(min(unreadable))))
-    if frame_folders and (outer is not None or not is_remote(displayed)):  # object storage has no folders to read
-        counts.append(_describe(frame_folders, "image folder"))
-        if outer is not None and not outer.name and frame_folders == {PurePosixPath()}:  # its path is the archive's
-            hints.append(suggest_unpacking(displayed))
-        else:
-            hints.append(Hint("{pattern} reads folders of frames", pattern="**/"))
-    if counts:
-        log.warning(Message("{}: skipped what may hold videos: {}", displayed, ", ".join(counts), hints=hints))
+def _is_readable_archive(path: PurePath) -> bool:
+    return is_archive(str(path)) if isinstance(path, Path) else has_archive_suffix(path.name)
 
 
-def warn_skipped_audio(root: Location, count: int) -> None:
-    hint = Hint("select them with {pattern}")
-    log.warning(Message("{}: skipped {} next to videos", root, pluralize(count, "audio file"), hints=[hint]))
-
-
-def _describe(paths: Collection[PurePath], noun: str) -> str:
-    more = ", …" if len(paths) > 1 else ""
-    return f"{pluralize(len(paths), noun)} ({escape_unprintable(min(paths).name or '.')}{more})"
-
-
-def _get_pattern(archive_name: str) -> str:
-    part = PART_NAME.search(archive_name)
-    return "*" + (part[0] if part else archive_name.removeprefix(strip_archive_suffix(archive_name)))
-
-
-def _list_frame_folders(images: Collection[PathT], inputs: Collection[PathT]) -> set[PathT]:
-    """Return the folders that have a numbered series. An image that is named after an input is its thumbnail."""
-    if not images:
-        return set()
-    keys = {path.name.partition(".")[0] for path in inputs if path.suffix}
-    frames = (path for path in images if path.name.partition(".")[0] not in keys)
-    series = Counter((path.parent, NUMBER.sub("0", path.name)) for path in frames)
-    return {folder for (folder, _), length in series.items() if length > 1 and folder not in inputs}
-
-
-def _without_tables(archives: Iterable[PathT]) -> list[PathT]:
-    """Drop the Parquet files of labels. One of a numbered series speaks for all, as there may be thousands."""
-    is_table: dict[str, bool] = {}
-    kept = []
-    for path in archives:
-        series = NUMBER.sub("0", str(path))
-        if series not in is_table:
-            is_table[series] = isinstance(path, Path) and is_plain_table(str(path))
-        if not is_table[series]:
-            kept.append(path)
-    return kept
-
-
-def is_plain_table(location: str) -> bool:
-    """Return whether a file is in Parquet, and has no column of videos, audio or frames."""
-    if not display_location(location).lower().endswith(".parquet"):
+def is_output(path: PurePath) -> bool:
+    """Return True for arrays, sidecar files, run logs, and flow previews that have a sidecar."""
+    if isinstance(path, Path) and path.name.endswith(FLOW_PREVIEW_ENDING):
+        sidecar = path.with_name(f"{path.name.removesuffix(FLOW_PREVIEW_ENDING)}{SIDECAR_SUFFIX}")
+        return sidecar.exists() and '"feature"' in sidecar.read_text(encoding="utf-8", errors="replace")
+    if path.suffix.lower() in COMMON_VIDEO_SUFFIXES:
         return False
-    try:
-        return not open_archive(location).may_have_videos()
-    except (OSError, MediaError):  # perhaps for lack of pyarrow; video2dataset writes a table beside each shard
-        return source_exists(location.removesuffix(".parquet") + ".tar")
+    return path.suffix in {SIDECAR_SUFFIX, f"{SIDECAR_SUFFIX}l", *(format.suffix for format in list_array_formats())}

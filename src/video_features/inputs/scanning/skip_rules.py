@@ -1,4 +1,4 @@
-"""What a folder scan skips, because it is not footage. The table in docs/inputs.md lists the same rules."""
+"""The files and folders that scans skip, such as recycle bins and proxies. docs/inputs.md lists them too."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ PathT = TypeVar("PathT", bound=PurePath)
 
 @dataclass(frozen=True)
 class SkipRule:
-    """One kind of files and folders.
+    """One category of files and folders that scans skip.
 
     Attributes:
         folders: Globs for the names of folders, in lowercase.
         files: Globs for the names of files, in lowercase.
-        is_routine: Whether nearly every disk has them, so that they are not worth a warning.
+        is_routine: Whether nearly every disk has such entries, so that skipping them is not worth a warning.
     """
 
     kind: str
@@ -116,13 +116,13 @@ PROXY_NAMES = {
 }
 PROXY_REGEXES = {re.compile(f"(?:^|(?<=/)){proxy}$"): originals for proxy, originals in PROXY_NAMES.items()}
 ORIGINAL_SUFFIXES = (*VIDEO_SUFFIXES, ".360", ".insv", ".osv")  # with 360° video of GoPro, Insta360 and DJI
-MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # spares most files the search above
+MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # a quick test that spares most files the search with PROXY_REGEXES
 
 ORDINARY_SUFFIXES = frozenset(COMMON_VIDEO_SUFFIXES) - set(SHARED_SUFFIXES)
 
 
 def is_ordinary_video(name: str) -> bool:
-    """Return True for a file name like `a.mp4`, which no rule above concerns. Checking that is much faster."""
+    """Return True for a file name like `a.mp4`, which no skip rule can match. This check is a fast path."""
     lowercase = name.lower()
     stem, dot, suffix = lowercase.partition(".")
     return bool(stem) and dot + suffix in ORDINARY_SUFFIXES and not MAYBE_PROXY.search(lowercase)
@@ -140,8 +140,8 @@ def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> Ski
         return None
     for part in pattern:
         is_specific = bool(part.strip("*?")) and not part.lower().endswith(VIDEO_SUFFIXES)
-        names_it = rule.matches(part, is_folder=is_folder) or (is_folder and is_specific)
-        if names_it and fnmatchcase(name.lower(), part.lower()):
+        is_requested = rule.matches(part, is_folder=is_folder) or (is_folder and is_specific)
+        if is_requested and fnmatchcase(name.lower(), part.lower()):
             return None
     return rule
 
@@ -156,7 +156,7 @@ def find_path_rule(path: PurePath, pattern: Sequence[str] = ()) -> SkipRule | No
 
 
 def _find_intermediates(names: Sequence[str]) -> set[str]:
-    """Return the names in one folder that fit `INTERMEDIATES`, and that another file of the same download confirms."""
+    """Return yt-dlp's intermediate files in one folder. A name counts only beside another file of its download."""
     suspects = {name for name in names if INTERMEDIATES.matches(name, is_folder=False)}
     if not suspects:
         return set()
@@ -179,7 +179,11 @@ def _is_numbered_mp4(name: re.Match[str]) -> bool:
 
 def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
     """Return the proxies whose originals are among the paths, too."""
-    originals_by_proxy = {path: originals for path in paths if (originals := list(_iter_originals(path)))}
+    originals_by_proxy = {}
+    for path in paths:
+        originals = list(_iter_originals(path))
+        if originals:
+            originals_by_proxy[path] = originals
     if not originals_by_proxy:
         return set()
     others = (path for path in paths if path not in originals_by_proxy and path.suffix.lower() in ORIGINAL_SUFFIXES)
@@ -188,6 +192,7 @@ def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
 
 
 def _iter_originals(proxy: PurePath) -> Iterator[str]:
+    """Yield the lowercase paths, without suffix, that the original would have if this file is a proxy."""
     text = proxy.as_posix().lower()
     if MAYBE_PROXY.search(text):
         for regex, originals in PROXY_REGEXES.items():
@@ -212,14 +217,15 @@ class SkippedEntries:
         if not is_folder and is_system_file(path.name):  # even if a pattern asks for hidden files
             return True
         rule = find_rule(path.name, is_folder=is_folder, pattern=self._pattern)
-        if rule is INTERMEDIATES:  # `note_names` decides
+        if rule is None or rule is INTERMEDIATES:  # `note_names` decides about intermediates
             return False
-        if rule is not None and (rule is not HIDDEN or is_folder or path.suffix.lower() in VIDEO_SUFFIXES):
+        is_dotfile = rule is HIDDEN and not is_folder and path.suffix.lower() not in VIDEO_SUFFIXES
+        if not is_dotfile:  # files such as .gitignore are not worth reporting
             self._paths[rule].add(path)
-        return rule is not None
+        return True
 
     def add_path_if_skipped(self, path: PurePath) -> bool:
-        """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
+        """Return whether a file is skipped by its name, or by the name of a folder in its relative path."""
         return self.add_folder_if_skipped(path.parent) or self.add_if_skipped(path, is_folder=False)
 
     def add_folder_if_skipped(self, folder: PurePath) -> bool:
@@ -229,7 +235,7 @@ class SkippedEntries:
         self._paths[rule].update(paths)
 
     def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
-        """Note the files of a folder that mark another one as unfinished."""
+        """Find the unfinished downloads among all names of one folder, so that `select_footage` drops them."""
         for name in _find_intermediates(names):
             if find_rule(name, is_folder=False, pattern=self._pattern):
                 self._unfinished.add(folder / name)
@@ -242,7 +248,7 @@ class SkippedEntries:
                     self._unfinished.add(path)
 
     def select_footage(self, videos: Sequence[PathT]) -> list[PathT]:
-        """Return the videos without those that are skipped for a file beside them."""
+        """Return the videos without unfinished downloads, and without proxies whose originals are present."""
         footage = []
         for path in videos:
             if path in self._unfinished:
@@ -254,7 +260,7 @@ class SkippedEntries:
         return [path for path in footage if path not in proxies] if proxies else footage
 
     def report(self, folder: Location) -> None:
-        """Log one line with the number and an example of each kind."""
+        """Log one line with a count and an example for each kind of skipped entry."""
         found = {rule: paths for rule, paths in self._paths.items() if paths}
         if not found:
             return

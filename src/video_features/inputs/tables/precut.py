@@ -5,6 +5,7 @@ One row is no proof: 5–15 s of a file of 10 s may be a clip, or the last of se
     a.mp4   0–10   5–15      several ranges: not cut
     b.mp4  30–40             as long as its range, which passes its end: cut, unless most files are not
     c.mp4   2–12             has only 9 s: cut if most files are
+    d.mp4   4–14             has 12 s: not cut, but reported if most files are, since it may be cut at a keyframe
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from ..scanning.archive_scan import expand_archive, find_sequential_archive
 log = logging.getLogger(__name__)
 
 TOLERANCE_SECONDS = 0.5
-MAX_UNCUT_URLS = 8  # each costs requests, so a table that starts with as many uncut ones is believed
+MAX_UNCUT_URLS = 8  # measuring a URL costs requests, so it stops if this many URLs at the start are uncut
 
 
 class Verdict(Enum):
@@ -98,7 +99,7 @@ class PrecutDetector:
         return self._durations[path]
 
     def judge(self, path: str, segment: Segment | None, duration: float | None) -> Verdict:
-        """Decide about a row, once all rows have been added."""
+        """Decide whether a row's file is already cut to its range. All rows must have been added."""
         if not may_be_precut(segment, duration) or len(self._segments[path]) > 1:
             return Verdict.UNCUT
         assert segment is not None and segment.end is not None and duration is not None
@@ -109,26 +110,50 @@ class PrecutDetector:
             is_cut = is_short and self._votes[Verdict.CUT] > self._votes.total() / 2
         return Verdict.CUT if is_cut else Verdict.UNCLEAR
 
-    @cached_property
-    def _votes(self) -> Counter[Verdict]:
-        """What each file suggests by itself. One that its range covers from 0, or that cannot be read, has no vote."""
-        votes = Counter[Verdict]()
+    def list_longer_files(self) -> list[str]:
+        """In a table of mostly cut files, return the files that are too long to be recognized as cut.
+
+        A clip that was cut at a keyframe is longer than its range, and cannot be told from a short uncut video.
+        """
+        if not self._has_found_clip or self._votes[Verdict.CUT] < max(1, self._votes[Verdict.UNCUT]):
+            return []
+        paths = []
         for path, segments in self._segments.items():
             if len(segments) > 1:
-                votes[Verdict.UNCUT] += 1
                 continue
             (segment,) = segments
-            if segment.end is None:
-                continue
-            duration = self._measure_once(path)
-            if duration is None or (not segment.start and segment.end >= duration):
-                continue
-            if may_be_precut(segment, duration):
-                votes[Verdict.CUT if _has_length(segment, duration) else Verdict.UNCLEAR] += 1
-            elif not _has_length(segment, duration):
-                votes[Verdict.UNCUT] += 1
+            duration = self.measure_row(path, segment)
+            if duration is not None and not may_be_precut(segment, duration):
+                paths.append(path)
+        return paths
+
+    @cached_property
+    def _votes(self) -> Counter[Verdict]:
+        """The number of files that look cut, uncut or unclear when each file is considered alone."""
+        votes = Counter[Verdict]()
+        for path, segments in self._segments.items():
+            vote = self._judge_file_alone(path, segments)
+            if vote is not None:
+                votes[vote] += 1
         self.save()
         return votes
+
+    def _judge_file_alone(self, path: str, segments: set[Segment]) -> Verdict | None:
+        """Return None if the file is unreadable, or if its range would fit both a cut and an uncut file."""
+        if len(segments) > 1:
+            return Verdict.UNCUT
+        (segment,) = segments
+        if segment.end is None:
+            return None
+        duration = self._measure_once(path)
+        if duration is None:
+            return None
+        if may_be_precut(segment, duration):
+            return Verdict.CUT if _has_length(segment, duration) else Verdict.UNCLEAR
+        covers_file = segment.start == 0 and segment.end >= duration
+        if covers_file or _has_length(segment, duration):
+            return None
+        return Verdict.UNCUT
 
     def save(self) -> None:
         self._cache.save()

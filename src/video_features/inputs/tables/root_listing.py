@@ -37,7 +37,7 @@ from ...storage.paths.member_paths import (
 )
 from ..scanning.archive_scan import is_unlisted, list_archive_files
 from ..scanning.folder_walk import walk_files
-from ..scanning.selection import is_plain_table, may_hold_videos, report_left_out
+from ..scanning.selection import is_plain_table, may_hold_videos, warn_skipped_containers
 from .cells import has_media_suffix, path_exists
 
 log = logging.getLogger(__name__)
@@ -130,7 +130,7 @@ class RootListing:
     def _packed(self) -> FilesByKey:
         """The videos in the archives, which are listed only if a name fits no plain file."""
         unsupported = [file for file in self._walk if may_hold_videos(file) and not is_archive(str(file))]
-        report_left_out(self._root, dict.fromkeys(unsupported, "archive"), [])
+        warn_skipped_containers(self._root, unsupported)
         return _group_by_key(path for archive in self._archives for path in _list_packed_videos(archive, warns=True))
 
     @cached_property
@@ -233,7 +233,7 @@ def _list_packed_videos(archive: str, *, warns: bool) -> set[str]:
     if warns and damage and not is_plain_table(archive):
         log.warning("%s", escape_unprintable(f"{archive}: may have further videos, but is {damage}"))
     if warns:
-        report_left_out(archive, {Path(path): "archive" for path in members if members[path].kind == "archive"}, [])
+        warn_skipped_containers(archive, [Path(path) for path in members if members[path].kind == "archive"])
     found = {path for path, member in members.items() if member.kind in ("video", "audio") or _is_media(path)}
     return found | {posixpath.dirname(path) for path, member in members.items() if member.kind == "image"}
 

@@ -29,7 +29,9 @@ from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
 
-MAX_SCANNED_ENTRIES = 1000  # subfolders can have millions
+MAX_SCANNED_ENTRIES = 1000  # limits searches that only serve a hint, because a folder can have millions of entries
+
+FilesBySuffix = Mapping[str, list[Path]]
 
 
 def walk_subfolders(folder: Path, exclude: Path | None = None) -> Iterator[Path]:
@@ -57,11 +59,11 @@ class FolderImages(NamedTuple):
     paths: list[Path]  # in natural order: 2.jpg before 10.jpg
     empty: list[Path]  # empty files after the last image
     other_media: str  # the videos, or else audio files, in the same folder, such as "2 videos"; "" if there are none
-    hint: Hint  # how to read those instead
+    hint: Hint  # how to read the other media instead of the images
 
 
 def list_images(folder: Path, location: str, members: Mapping[Path, int] | None = None) -> FolderImages:
-    """List the images of a folder or a series. Raises MediaError if there are none, or if one is unreadable.
+    """List the images of a folder or a series. Raises MediaError if it has no images, or an unreadable image.
 
     Args:
         members: For a folder in an archive, its files and their sizes.
@@ -70,48 +72,75 @@ def list_images(folder: Path, location: str, members: Mapping[Path, int] | None 
     if is_series_path(folder):
         series = compile_template(folder.name)
         folder = folder.parent
-    by_suffix = defaultdict[str, list[Path]](list)
+    files = defaultdict[str, list[Path]](list)
     for path in members or _list_files(folder):
         if not is_system_file(path.name) and (series is None or series.fullmatch(path.name)):
-            by_suffix[path.suffix.lower()].append(path)
+            files[path.suffix.lower()].append(path)
 
-    def select(suffixes: Iterable[str]) -> list[Path]:
-        return sorted((path for suffix in suffixes for path in by_suffix.get(suffix, ())), key=_natural_key)
+    images = _select(files, IMAGE_SUFFIXES) or _select(files, PREVIEW_SUFFIXES)
+    _check_image_formats(files, images, location)
+    if not images:
+        raise _no_images_error(folder, files, location, is_series=series is not None)
+    num_frames = _count_frames(images, members)
+    other_media, hint = _describe_other_media(files, images)
+    return FolderImages(images[:num_frames], images[num_frames:], other_media, hint)
 
-    images = select(IMAGE_SUFFIXES) or select(PREVIEW_SUFFIXES)
+
+def _select(files: FilesBySuffix, suffixes: Iterable[str]) -> list[Path]:
+    """Return the files that have one of the suffixes, in natural order."""
+    return sorted((path for suffix in suffixes for path in files.get(suffix, ())), key=_natural_key)
+
+
+def _check_image_formats(files: FilesBySuffix, images: list[Path], location: str) -> None:
+    """Raise MediaError for an image that Pillow cannot read, unless a readable image has the same stem."""
     stems = {path.stem for path in images}
-    unsupported = [path for path in select(UNSUPPORTED_IMAGE_SUFFIXES) if path.stem not in stems]
+    unsupported = [path for path in _select(files, UNSUPPORTED_IMAGE_SUFFIXES) if path.stem not in stems]
     if unsupported:
         more = f" and {pluralize(len(unsupported) - 1, 'other')}" if len(unsupported) > 1 else ""
         raise MediaError(
             f"{location}: Pillow cannot read {unsupported[0].name}{more}",
             hints=["convert them to PNG, in another folder"],
         )
-    if not images and series is not None:
-        raise MediaError(f"{location}: no image has such a name", hints=["%05d stands for a number of five digits"])
-    if not images:
-        first_volumes = [path for path in select([".001"]) if path.stem.lower().endswith(UNSUPPORTED_ARCHIVE_SUFFIXES)]
-        archives = select(UNSUPPORTED_ARCHIVE_SUFFIXES) or first_volumes
-        if archives:
-            cause = f"{location}: has archives in an unsupported format, such as {archives[0].name}"
-            raise MediaError(cause, hints=[suggest_unpacking(str(archives[0]))])
-        raise MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
+
+
+def _no_images_error(folder: Path, files: FilesBySuffix, location: str, *, is_series: bool) -> MediaError:
+    if is_series:
+        return MediaError(f"{location}: no image has such a name", hints=["%05d stands for a number of five digits"])
+    archives = _select(files, UNSUPPORTED_ARCHIVE_SUFFIXES)
+    if not archives:
+        first_volumes = _select(files, [".001"])
+        archives = [path for path in first_volumes if path.stem.lower().endswith(UNSUPPORTED_ARCHIVE_SUFFIXES)]
+    if archives:
+        cause = f"{location}: has archives in an unsupported format, such as {archives[0].name}"
+        return MediaError(cause, hints=[suggest_unpacking(str(archives[0]))])
+    return MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
+
+
+def _count_frames(images: list[Path], members: Mapping[Path, int] | None) -> int:
+    """Count the images, ignoring empty files at the end. Raises MediaError for any other empty file."""
     sizes = [members[path] if members else _image_file_size(path) for path in images]
-    count = max((k for k, size in enumerate(sizes, 1) if size), default=0)  # up to the last file that is not empty
-    if 0 in sizes[:count] or not count:
-        raise MediaError(
-            f"{images[sizes.index(0)]}: an empty file in place of an image", hints=["copy the image again"]
-        )
-    videos = select(PLAYLIST_SUFFIXES) or select(VIDEO_SUFFIXES)  # next to a playlist, videos may be its segments
-    gifs = select(PREVIEW_SUFFIXES)
-    if not videos and len(gifs) > 1 and gifs != images:  # too many for a preview
+    if 0 not in sizes:
+        return len(images)
+    first_empty = sizes.index(0)
+    if first_empty == 0 or any(sizes[first_empty:]):
+        raise MediaError(f"{images[first_empty]}: an empty file in place of an image", hints=["copy the image again"])
+    return first_empty
+
+
+def _describe_other_media(files: FilesBySuffix, images: list[Path]) -> tuple[str, Hint]:
+    """Describe the videos or audio files beside the images, as in "2 videos", with a hint on how to read them."""
+    # Next to a playlist, videos may be its segments.
+    videos = _select(files, PLAYLIST_SUFFIXES) or _select(files, VIDEO_SUFFIXES)
+    gifs = _select(files, PREVIEW_SUFFIXES)
+    if not videos and len(gifs) > 1 and gifs != images:  # a single GIF would be a preview of the images
         videos = gifs
-    others = videos or select(AUDIO_SUFFIXES)
-    noun = "video" if videos else "audio file"
+    if videos:
+        others, noun = videos, "video"
+    else:
+        others, noun = _select(files, AUDIO_SUFFIXES), "audio file"
     patterns = sorted({f"*{path.suffix.lower()}" for path in others})
-    hint = Hint("{} selects the {}s", name_choices("pattern", patterns), noun)
-    other_media = pluralize(len(others), noun) if others else ""
-    return FolderImages(images[:count], images[count:], other_media, hint)
+    description = pluralize(len(others), noun) if others else ""
+    return description, Hint("{} selects the {}s", name_choices("pattern", patterns), noun)
 
 
 def _list_files(folder: Path) -> list[Path]:

@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
 SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
-# The template of 1.0.png, 1.1.png … may be one second of a video. The keys of WebDataset have more leading zeros.
+# Names such as 1.0.png and 1.1.png may be a second and a frame number. WebDataset keys have more leading zeros.
 SECOND_AND_FRAME = re.compile(r"(t|frame_?|img_?)?(\d{1,4}|[1-9]\d+)\.%(02)?d\.\w+")
 MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
-MAX_LISTED_SAMPLES = 5  # a shard has thousands
+MAX_LISTED_SAMPLES = 5  # a WebDataset shard has thousands of samples
 MAX_COMPARED_SERIES = 100
-# A short number within one of these is a day, an hour or a second, and not a camera.
+# A short number within a date or a time is a day, an hour or a second, and not a camera.
 DATE_OR_TIME = re.compile(
     r"""(?<!\d)(
         (19|20)\d\d \D \d\d? \D \d\d? (\D \d\d \D \d\d (\D \d\d)?)?    # 2024-05-01, 2024-05-01_06-30-59
@@ -34,7 +34,8 @@ DATE_OR_TIME = re.compile(
 )
 TIME_WORD = r"""(t | ts | time | s | sec(ond)? | m | min(ute)? | h | hour | d | week | month | jan(uary)? | feb(ruary)?
     | mar(ch)? | apr(il)? | may | june? | july? | aug(ust)? | sep(tember)? | oct(ober)? | nov(ember)? | dec(ember)?)"""
-# These may also be a subject and a camera. They are times only if the other number does not count frames one by one.
+# In these forms, a number may also identify a subject or a camera. It is taken as a time only if the name's other
+# number does not increase in steps of 1.
 POSSIBLE_TIME = re.compile(
     rf"""(?<![a-z]) (?!s\d) {TIME_WORD} [-_=]? \d+    # sec1_ms250, March1_0600, but not the subject s1
       | \d+ {TIME_WORD} (?![a-z])                     # 1s_250ms, 01May_0600
@@ -60,9 +61,9 @@ def compile_template(template: str) -> re.Pattern[str]:
 
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
-    """Return the templates of the series that run side by side, longest first, or [] if the images are one video."""
+    """Return the templates of the series whose numbers overlap, longest first, or [] if the images are one video."""
     samples = find_samples(names)
-    if not all(map(SECOND_AND_FRAME.fullmatch, samples)):
+    if samples and not all(map(SECOND_AND_FRAME.fullmatch, samples)):
         return samples
     series = [one for one in _iter_series(names) if len(one.numbers) > 1]
     if sum(len(one.numbers) for one in series) < len(names) / 2:  # names such as hashes form a few series by chance
@@ -76,7 +77,10 @@ def find_overlapping_series(names: Sequence[str]) -> list[str]:
 
 
 def find_samples(names: Sequence[str]) -> list[str]:
-    """Return the first templates of several WebDataset samples. Unlike times, their numbers count from 0 or 1."""
+    """If the images belong to several WebDataset samples, return the first few templates, such as `KEY.%03d.jpg`.
+
+    Timestamps such as `12.250.jpg` look similar, but only a sample's frames are numbered consecutively from 0 or 1.
+    """
     numbers = defaultdict[tuple[str, str], list[str]](list)
     for match in filter(None, map(SAMPLE_FRAME.fullmatch, names)):
         numbers[match["prefix"], match["suffix"]].append(match["number"])
@@ -84,10 +88,10 @@ def find_samples(names: Sequence[str]) -> list[str]:
     for (prefix, suffix), digits in sorted(numbers.items()):
         first, last = min(map(int, digits)), max(map(int, digits))
         width = min(map(len, digits))
-        is_counted = first <= 1 and last - first + 1 == len(digits)
+        is_consecutive = first <= 1 and last - first + 1 == len(digits)
         has_all_decimals = len(digits) == 10**width and prefix.endswith(".")  # 1.0 to 1.9, at 10 fps
         is_timecode = width <= 2 and DATE_OR_TIME.search(prefix)  # 00-00-01.24
-        if not is_counted or has_all_decimals or is_timecode:
+        if not is_consecutive or has_all_decimals or is_timecode:
             return []
         if len(digits) > 1:
             templates.append(_format_template(prefix, width, suffix))
@@ -105,6 +109,7 @@ def _overlap(longer: _Series, shorter: _Series) -> bool:
 
 
 def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
+    """Group the names into series, within which only the frame number differs."""
     by_text = defaultdict[tuple[str, ...], list[list[str]]](list)
     for name in names:
         parts = re.split(r"(\d+)", name)  # the numbers are at the odd positions
@@ -122,7 +127,10 @@ def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
 
 
 def _find_frame_number(names: list[list[str]]) -> int | None:
-    """Return which part of some split names counts the frames. None if several do, as in `12-59-58.jpg`."""
+    """Return the position of the frame number in names that are split like `["cam", "1", "_", "0042", ".jpg"]`.
+
+    One other number may vary, if it looks like a camera's. Returns None for timestamps such as `12-59-58.jpg`.
+    """
     values = {position: {parts[position] for parts in names} for position in range(1, len(names[0]), 2)}
     digits = {position: max(map(len, numbers)) for position, numbers in values.items() if len(numbers) > 1}
     varying = sorted(digits, key=lambda position: (digits[position], len(values[position])))
@@ -130,24 +138,28 @@ def _find_frame_number(names: list[list[str]]) -> int | None:
         return varying[0]
     if len(varying) != 2:
         return None
-    camera, frame = varying
-    before = names[0][camera - 1]
-    if before == "." or digits[camera] > MAX_CAMERA_DIGITS or _is_time(names, camera, frame):
+    camera, frame = varying  # the frame number has more digits or, failing that, more values
+    text_before_camera = names[0][camera - 1]
+    if text_before_camera == "." or digits[camera] > MAX_CAMERA_DIGITS or _is_time(names, camera, frame):
         return None
-    return frame if before[-1:].isalpha() or digits[frame] > MAX_CAMERA_DIGITS else None
+    has_camera_label = text_before_camera[-1:].isalpha()  # as in cam1
+    if has_camera_label or digits[frame] > MAX_CAMERA_DIGITS:
+        return frame
+    return None
 
 
 def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
     """Return whether the numbers at two positions of some split names are a larger and a smaller unit of time."""
     if _is_in_match(DATE_OR_TIME, names[0], major):
         return True
+    # Join the two numbers: 01_333 becomes 1333.
     base = 10 ** max(len(parts[minor]) for parts in names)
     times = sorted(int(parts[major]) * base + int(parts[minor]) for parts in names)
     steps = [later - earlier for earlier, later in pairwise(times)]
-    if median_low(steps) == 1:
+    if median_low(steps) == 1:  # consecutive numbers count frames
         return False
     is_regular = max(steps) - min(steps) <= 1  # 01_333, 01_667, 02_000
-    has_label = names[0][major - 1][-1:].isalpha()
+    has_label = names[0][major - 1][-1:].isalpha()  # as in cam1
     return (is_regular and not has_label) or _is_in_match(POSSIBLE_TIME, names[0], major)
 
 
