@@ -19,7 +19,7 @@ from support.platforms import portable
 from support.stress.changing_archive import encode, to_content
 from video_features import extract, find_duplicates, load_features, open_index
 from video_features.cli.main import cli
-from video_features.inputs.scanning.folder_walk import get_scan_coverage
+from video_features.inputs.scanning.globbing import get_scan_coverage
 from video_features.inputs.videos import collect_videos
 
 pytestmark = pytest.mark.usefixtures("installed_families")

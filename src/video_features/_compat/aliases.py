@@ -203,7 +203,7 @@ MOVED_MODULES = {
     "extraction.zero_shot": "extraction.predictions.zero_shot",
     "inputs.archive_scan": "inputs.scanning.archive_scan",
     "inputs.folder_scan": "inputs.scanning.folder_scan",
-    "inputs.folder_walk": "inputs.scanning.folder_walk",
+    "inputs.folder_walk": "inputs.scanning.globbing",
     "inputs.segment_file": "inputs.segment_tables",
     "inputs.skip_rules": "inputs.scanning.skip_rules",
     "inputs.tables.edl": "inputs.tables.label_files",

@@ -20,7 +20,7 @@ from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
 from ..inputs.scanning.archive_scan import sort_by_archive
-from ..inputs.videos import Task
+from ..inputs.tasks import Task
 from ..media import Identity, identify
 from ..media.containers.container import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS

@@ -12,8 +12,8 @@ from typing import Any, Literal, TypeGuard
 from .._utils.hints import names_keywords_as_written
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, open_source
+from ..media.file_kinds import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.identification.identity import Frames
-from ..media.sources.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.sources.memory_frames import FrameIterator, as_source
 from ..media.sources.memory_sources import Pipe
 from ..media.timeline.segments import make_segment

@@ -47,7 +47,7 @@ from video_features import (
     plan,
     status,
 )
-from video_features.inputs.videos import iter_tasks
+from video_features.inputs.tasks import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
 from video_features.runner.engines.ray.cluster import connect_to_cluster, count_worker_slots, get_worker_resources

@@ -24,7 +24,7 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, pluralize
-from ...inputs.scanning.folder_walk import walk_files
+from ...inputs.scanning.globbing import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...messages import Hint, Message, Setting, either

@@ -32,7 +32,7 @@ from ...storage.paths.member_paths import (
     split_member_path,
     suggest_unpacking,
 )
-from .folder_walk import Glob
+from .globbing import Glob
 from .selection import ARCHIVE, PARQUET_ROWS, PATTERN, Listing, is_certain_input, is_plain_table, select_inputs
 from .skip_rules import SkippedEntries
 

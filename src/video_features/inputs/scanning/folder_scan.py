@@ -31,7 +31,7 @@ from ...messages import Hint, Message, to_message
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, absolute_path, is_system_file
 from ...storage.paths.member_paths import has_archive_suffix, is_archive, without_later_parts
-from .folder_walk import ANY_DEPTH, FolderWalk, Glob
+from .globbing import ANY_DEPTH, FolderWalk, Glob
 from .selection import (
     FLAT_FOLDER,
     FLOW_PREVIEW_ENDING,

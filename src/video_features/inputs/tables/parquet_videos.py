@@ -11,7 +11,7 @@ from ...errors import MediaError
 from ...media.archives.archive import Archive, open_archive
 from ...media.archives.base import translate_damage
 from ...media.archives.parquet import MEDIA_KINDS, find_media_columns, list_declared_columns, list_file_columns
-from ...media.sources.image_folders import AUDIO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES
 from ...messages import Hint, Message
 from ...storage.paths.locations import display_location, is_remote, parse_location
 from ..scanning.archive_scan import get_member_location, warn_skipped_columns

@@ -12,7 +12,7 @@ from itertools import product
 from pathlib import Path
 
 from ...errors import SettingsError, escape_unprintable
-from ...media.sources.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
 from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
 from ...storage.paths.member_paths import split_member_path

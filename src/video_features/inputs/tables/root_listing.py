@@ -22,7 +22,7 @@ from unicodedata import normalize
 
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import open_archive
-from ...media.sources.image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ...media.video_spec import Video
 from ...outputs.readers.videos.saved_videos import get_fingerprint, split_path
 from ...outputs.readers.videos.video_names import VideoNames, describe_file
@@ -36,7 +36,7 @@ from ...storage.paths.member_paths import (
     without_later_parts,
 )
 from ..scanning.archive_scan import is_unlisted, list_archive_files
-from ..scanning.folder_walk import walk_files
+from ..scanning.globbing import walk_files
 from ..scanning.selection import is_plain_table, may_hold_videos, warn_skipped_containers
 from .cells import has_media_suffix, path_exists
 

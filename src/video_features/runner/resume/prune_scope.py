@@ -12,7 +12,7 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from ...errors import MediaError, escape_unprintable, pluralize
-from ...inputs.scanning.folder_walk import FolderWalk, Glob, get_scan_coverage
+from ...inputs.scanning.globbing import FolderWalk, Glob, get_scan_coverage
 from ...inputs.scanning.selection import is_plain_table, may_hold_videos
 from ...media.archives.archive import open_archive
 from ...media.file_kinds import IMAGE_SUFFIXES
