@@ -173,7 +173,7 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     files: dict[Path, FileKind] = {}
     for path in sorted(without_later_parts(walk.files)):
         files[path] = "other" if is_output(path) else classify_path(path)
-    inputs = select_inputs(Listing(root, files, walk.skipped), FOLDER_TREE)
+    inputs = list(select_inputs(Listing(root, files, walk.skipped), FOLDER_TREE))
     if not inputs and "archive" in files.values():
         raise SettingsError(f"{root}: has no videos outside its archives, which have to be unpacked first")
     if not inputs:
@@ -214,13 +214,13 @@ def _scan_matches(folder: Path, pattern: Glob, *, warns_about_archives: bool = F
     walk = FolderWalk(folder, pattern)
     files = {path: _classify_by_suffix(path) for path in walk.files}
     listing = Listing(folder, files, walk.skipped, lambda: list(filter(_contains_frames, walk.folders)))
-    inputs = select_inputs(listing, FOLDER_PATTERN)
+    inputs = sorted(select_inputs(listing, FOLDER_PATTERN))
     if has_media_files(path for path in inputs if path in files):
         if ANY_DEPTH not in pattern.parts:
             _warn_skipped_frame_folders(folder, sorted(walk.folders))
         if warns_about_archives:
             warn_skipped_containers(folder, filter(may_hold_videos, walk.other_archives))
-    return sorted(inputs)
+    return inputs
 
 
 def _is_multiframe_image(path: Path) -> bool:

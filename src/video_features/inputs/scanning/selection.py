@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path, PurePath, PurePosixPath
@@ -110,8 +110,11 @@ PATTERN = SelectionRules(("all files", "frame folders"), by_suffix=True)
 FOLDER_PATTERN = SelectionRules(("all files if any is media", "frame folders", "all files"), by_suffix=True)
 
 
-def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True) -> list[PathT]:
-    """Return the inputs among the listed entries, and warn about the other entries that may hold video or audio."""
+def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True) -> Iterator[PathT]:
+    """Yield the inputs among the listed entries, and then warn about other entries that may hold video or audio.
+
+    The warnings come last, so that a run that first peeks at one video of an archive does not log them twice.
+    """
     files = _list_candidates(listing, rules)
     inputs: list[PathT] = []
     for group in rules.priority:
@@ -120,10 +123,10 @@ def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool
         inputs = _list_group(group, files, listing, rules)
         if inputs:
             break
+    yield from inputs
     if warns:
         listing.skipped.report(listing.root)
         _report_unselected(listing.root, files, inputs, rules)
-    return inputs
 
 
 def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> bool:
@@ -290,7 +293,7 @@ def _split_off_archives(files: Iterable[PathT]) -> tuple[list[PathT], list[PathT
 
 
 def warn_skipped_containers(
-    root: Location, archives: Iterable[PurePath], frame_folders: Collection[PurePath] = ()
+    root: Location, archives: Iterable[PathT], frame_folders: Collection[PurePath] = ()
 ) -> None:
     """Log one warning about skipped archives and folders of images, with a hint on how to read each kind."""
     groups = _describe_archives(root, _without_tables(archives))
