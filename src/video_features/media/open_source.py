@@ -18,12 +18,12 @@ from ..storage.paths.member_paths import find_archive_format
 from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
 from .checks.placeholders import describe_pointer
+from .file_kinds import UNSUPPORTED_IMAGE_SUFFIXES
 from .formats.npy import load_npy
 from .identification.identity import Identity, Source, identify
 from .identification.sample_digest import PLAYLIST_TAG
 from .parsers.tiff_pages import is_tiff
 from .source import MediaSource, SourceWarnings
-from .sources.image_folders import UNSUPPORTED_IMAGE_SUFFIXES
 from .sources.memory_frames import FrameIterator, as_source, check_frame_array
 from .sources.memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
 from .sources.remote_files import InterruptibleFile, open_remote

@@ -21,7 +21,7 @@ from ..errors import (
 )
 from ..extraction import Extractor
 from ..extraction.output_spec import FirstFrames, SamplingEstimate
-from ..inputs.videos import Task, flatten_tasks
+from ..inputs.tasks import Task, flatten_tasks
 from ..media import MediaSource
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem

@@ -21,7 +21,7 @@ from ..extraction.pipelines.compute_thread import ComputeThread
 from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup, group_by_pass
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
-from ..inputs.videos import Task
+from ..inputs.tasks import Task
 from ..media import MediaSource
 from ..media.identification.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment

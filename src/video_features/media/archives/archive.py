@@ -26,10 +26,10 @@ from ...storage.caches.disk_cache import cache_folder, read_cache_entry, write_c
 from ...storage.paths.locations import display_location, is_remote
 from ...storage.paths.member_paths import join_member_path, normalize_member_name, suggest_unpacking
 from ..checks.placeholders import describe_pointer_file
-from ..file_kinds import classify_file
+from ..file_kinds import IMAGE_SUFFIXES, VIDEO_SUFFIXES, classify_file
 from ..formats.npy import NPY_SUFFIX
 from ..identification.sample_digest import hash_samples
-from ..sources.image_folders import IMAGE_SUFFIXES, VIDEO_SUFFIXES, is_series_path, list_images
+from ..sources.image_folders import is_series_path, list_images
 from .archive_file import ArchiveFile
 from .base import BROKEN_LINK, ArchiveReader, DamagedArchiveError, Member, translate_damage
 from .packed_video import PackedVideo
