@@ -36,14 +36,6 @@ from .scanning.archive_scan import (
 )
 from .scanning.bucket_scan import expand_remote_folder, expand_remote_glob, is_remote_folder
 from .scanning.folder_scan import expand_path
-from .tasks import ArchiveTasks as ArchiveTasks
-from .tasks import Task as Task
-from .tasks import flatten_tasks as flatten_tasks
-from .tasks import get_output_name as get_output_name
-from .tasks import iter_task_groups as iter_task_groups
-from .tasks import iter_tasks as iter_tasks
-from .tasks import list_member_names as list_member_names
-from .tasks import select_shard as select_shard
 
 BRACE_RANGE = re.compile(r"\{(\d+)\.\.(\d+)\}")
 MAX_BRACE_RANGE = 1_000_000
