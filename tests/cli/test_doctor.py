@@ -299,6 +299,29 @@ def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fai
     assert re.search(r"CUDA graphs .*: not used \(.*stream is capturing", result.output)
 
 
+VIDEO_MODEL = """
+from video_features.models.base import VideoModel
+
+class Pair(VideoModel):
+    name = "pair"
+
+    def read(self, video):
+        return video.num_frames
+
+    def compute(self, model, count):
+        return [count, count]
+"""
+
+
+@pytest.mark.parametrize("device", ["cpu", "mps"])
+def test_a_video_model_runs_without_a_comparison(gpu, tmp_path, device):
+    file = tmp_path / "pair.py"
+    file.write_text(VIDEO_MODEL)
+    result = doctor(file, "--device", device)
+    assert result.exit_code == 0
+    assert result.stdout.endswith("ok: pair (1, 2)\n")
+
+
 def test_apples_gpu_is_compared_too(gpu, small_r21d):
     result = doctor("r21d", "--weights", small_r21d, "--device", "mps")
     assert result.exit_code == 0 and get_difference(result.output) == 0 and ": used" not in result.output

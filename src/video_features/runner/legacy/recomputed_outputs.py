@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
+from collections.abc import Sequence
 
 from ...extraction import Extractor, Stream
 from ...extraction.extractor import run_extractors
 from ...extraction.inference.batching import Batcher
 from ...extraction.layers.selection import OutputSelection
-from ...extraction.pipelines.feature_pipeline import feed_pipelines
 from ...extraction.probing.device_check import measure_difference
 from ...extraction.stream import copy_with
 from ...media import MediaSource
@@ -30,9 +30,16 @@ CONVERSION_TOLERANCE = 5e-4  # for the same pixels. It is also the rounding of f
 
 def had_guessed_layout(extractor: Extractor) -> bool:
     """Whether older releases inferred from shapes which values to save, or mixed the inputs of a batch."""
-    if not extractor.streams:
-        return False
-    structure, probe = extractor.streams[0].vf_structure, extractor.streams[0].vf_model_slot.probe
+    return any(_had_guessed_stream_layout(extractor, stream) for stream in _list_deciding_streams(extractor))
+
+
+def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
+    """Return the streams that decide whether an output is recomputed: only the first stream is examined."""
+    return extractor.streams[:1]
+
+
+def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
+    structure, probe = stream.vf_structure, stream.vf_model_slot.probe
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if probe is not None:
         is_repeatable = bool(probe.create_signature().samples)
@@ -45,8 +52,8 @@ def had_guessed_layout(extractor: Extractor) -> bool:
 
 
 def is_repeatable_custom_model(extractor: Extractor) -> bool:
-    signature = extractor.streams[0].vf_model_slot.signature if extractor.streams else None
-    return signature is not None and bool(signature.samples)
+    signatures = [stream.vf_model_slot.signature for stream in _list_deciding_streams(extractor)]
+    return any(signature is not None and signature.samples for signature in signatures)
 
 
 def had_wrong_conversion(video: VideoProbe, stored: Features) -> bool:
@@ -120,5 +127,5 @@ def _extract_first_steps(source: MediaSource, extractor: Extractor) -> Features 
         if pipeline.num_steps >= NUM_COMPARED_STEPS:
             pipeline.is_done = True
 
-    feed_pipelines(source, [pipeline], stop_if_enough)
+    pipeline.read(stop_if_enough)
     return pipeline.finish()
