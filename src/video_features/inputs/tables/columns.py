@@ -184,11 +184,18 @@ def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     """
     named = [cell for cell in cells if cell]
     roles = [column_role(cell) for cell in named if column_role(cell)]
-    if not roles or any(has_media_suffix(cell) or try_parse_time(cell) is not None for cell in named):
+    if not roles or any(map(_looks_like_data, named)):
         return False
     if len(named) == 1:
-        return "/" not in named[0] and (is_first or roles[0] == "file")
-    return is_first or len(roles) > 1 or "file" in roles or any(map(NON_TIME_COLUMN.search, named))
+        if "/" in named[0]:  # a path, such as videos/clip
+            return False
+        return is_first or roles == ["file"]
+    has_clear_names = len(roles) > 1 or "file" in roles or any(map(NON_TIME_COLUMN.search, named))
+    return is_first or has_clear_names
+
+
+def _looks_like_data(cell: str) -> bool:
+    return has_media_suffix(cell) or try_parse_time(cell) is not None
 
 
 def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str] = ()) -> dict[str, str]:

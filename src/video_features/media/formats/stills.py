@@ -168,24 +168,27 @@ class ImageFolder(Stills):
         segment: Segment | None = None,
         members: Sequence[MemberFile] = (),
     ) -> None:
-        listed = (
-            FolderImages([], [], "", Hint("")) if members else list_images(Path(identity.location), identity.location)
-        )
-        paths, empty, other_media, hint = listed
-        self._images: Sequence[Path | MemberFile] = members or paths
-        if other_media and fps is None:
-            count = len(self._images)
-            hints = [hint]
-            if count > 1:
-                hints.append(Hint("{source_fps}, such as 25, reads the images as frames of one video"))
-            raise MediaError(f"{identity.location}: {other_media} and {pluralize(count, 'image')}", hints=hints)
+        self._images: Sequence[Path | MemberFile]
+        if members:  # the folder is in an archive, and its images are already selected
+            listed = FolderImages([], [], "", Hint(""))
+            self._images = members
+        else:
+            listed = list_images(Path(identity.location), identity.location)
+            self._images = listed.paths
+        if fps is None:
+            _check_no_other_media(listed, identity.location)
         names = [image.name for image in self._images]
         _check_one_series(names, identity.location)
         super().__init__(len(self._images), identity, fps=fps, segment=segment)
+        self._warn_about_contents(names, listed)
+
+    def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
+        """Warn about files that are left out, and about images that may not be the frames of one video."""
+        _, empty, other_media, hint = listed
         if samples := find_samples(names):
             self.warnings.add(
                 f"reading the series {samples[0]}, {samples[1]} and so on as the seconds of one video",
-                hints=[f"if each is a video, choose one as {identity.location}/{samples[0]}"],
+                hints=[f"if each is a video, choose one as {self.location}/{samples[0]}"],
             )
         if other_media:
             self.warnings.add(
@@ -193,7 +196,7 @@ class ImageFolder(Stills):
             )
         if empty:
             self.warnings.add(f"skipped {pluralize(len(empty), 'empty file')} after the last image: {empty[0].name}")
-        for left, right in pairwise(paths or [Path(member.name) for member in members]):
+        for left, right in pairwise(map(Path, names)):
             if left.stem == right.stem:
                 self.warnings.add(f"each file counts as a frame, although {left.name} and {right.name} may be the same")
                 break
@@ -224,6 +227,17 @@ class ImageFolder(Stills):
                 return image.height, image.width
         except Exception:  # `_picture` reports it
             return None
+
+
+def _check_no_other_media(listed: FolderImages, location: str) -> None:
+    """Raise MediaError if a folder has videos or audio beside its images, as the user may have meant those files."""
+    paths, _, other_media, hint = listed
+    if not other_media:
+        return
+    hints = [hint]
+    if len(paths) > 1:
+        hints.append(Hint("{source_fps}, such as 25, reads the images as frames of one video"))
+    raise MediaError(f"{location}: {other_media} and {pluralize(len(paths), 'image')}", hints=hints)
 
 
 def _check_one_series(names: list[str], location: str) -> None:
