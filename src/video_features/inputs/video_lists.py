@@ -87,8 +87,9 @@ TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
 ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration; timecodes wrap after 24 hours
 PRECUT_MESSAGE = Message(
-    "some files are already cut: they are as long as their ranges, which pass their ends, so each is read whole",
-    hints=[Hint("{precut} states this for all rows", precut=True)],
+    "some files are already cut: each is as long as its time range, and that range extends past the end of the file, "
+    "so each is read whole",
+    hints=[Hint("{precut} declares this for all rows", precut=True)],
 )
 PRECUT_HINT = Hint("if the files are already cut to their rows, {precut} reads them whole", precut=True)
 UNSUPPORTED_SIGNATURES = {

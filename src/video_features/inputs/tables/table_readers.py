@@ -181,7 +181,7 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         middle_names = [f"column_{number}" for number in range(2, len(rows[0]))]
         header = separator.join(["path", *middle_names, "label"])
         raise SettingsError(
-            f"{short_repr(texts[0])} is no file, but may be a name and a label",
+            f"{short_repr(texts[0])} is not a file, but may be a name and a label",
             hints=[f"name the columns in a line above, such as {header}"],
         )
 

@@ -262,7 +262,7 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
 
 def _timestamp_error(track: VideoFileTrack) -> MediaError:
     return MediaError(
-        f"{track.container.location}: copying needs reliable timestamps, which it lacks", hints=[REENCODE_HINT]
+        f"{track.container.location}: copying needs reliable timestamps, which this file lacks", hints=[REENCODE_HINT]
     )
 
 

@@ -94,7 +94,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
         return None
     if _is_seeking_faster(track, segment, min_share):
         if wants_keyframes:
-            log_once("keyframes: all frames of a very short time range are decoded, as that beats indexing the file")
+            log_once("keyframes: all frames of a very short time range are decoded, which is faster than indexing")
         return None
     try:
         packets = get_packet_index(track)
