@@ -43,7 +43,7 @@ from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
 from video_features.outputs.readers import index
-from video_features.outputs.readers.caching import output_folder
+from video_features.outputs.readers.caching import cached_folder
 from video_features.runtimes import devices, thread_pools
 from video_features.storage.http import retries
 from video_features.weights import hub_download
@@ -240,7 +240,7 @@ def no_logged_warnings() -> None:
     """Forget the warnings that a process logs only once."""
     for warn in (log_once, warn_shadowed_builtin, devices._warn_once, index._warn_once):
         warn.cache_clear()
-    output_folder._warned_folders.clear()
+    cached_folder._warned_folders.clear()
 
 
 @pytest.fixture(autouse=True)

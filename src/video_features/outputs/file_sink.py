@@ -32,9 +32,9 @@ from .formats import SIDECAR_SUFFIX, BundleFormat, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.base import CatalogedFeatures, SavedOutput
+from .readers.caching.cached_folder import CachedFolder
 from .readers.caching.catalog import IntactFiles, open_catalog
 from .readers.caching.catalog_entry import CatalogEntry
-from .readers.caching.output_folder import OutputFolder
 from .readers.layouts.array_files import check_not_replaced, get_lazy_array, load_array_files
 from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
@@ -67,7 +67,7 @@ class FileSink:
         self._overwrite = overwrite
         self._verify = verify
         self._limits = NameLimits.for_location(root)
-        self._last_folders: dict[str, tuple[str, OutputFolder]] = {}  # {model label: (subfolder, folder)}
+        self._last_folders: dict[str, tuple[str, CachedFolder]] = {}  # {model label: (subfolder, folder)}
         self._fresh_sidecars = set[str]()
         self._resolved_folders: dict[str, str] = {}
 
@@ -220,12 +220,12 @@ class FileSink:
         features = CatalogedFeatures(partial(_load_entry, self.storage, folder.name, entry, self._format), entry)
         return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, names)))
 
-    def _get_folder(self, name: str, provenance: Provenance) -> OutputFolder:
+    def _get_folder(self, name: str, provenance: Provenance) -> CachedFolder:
         """Return an output's folder. Each model's last folder is cached, because a run proceeds folder by folder."""
         subfolder = name.rpartition("/")[0]
         last_subfolder, folder = self._last_folders.get(provenance.model_label, (None, None))
         if folder is None or last_subfolder != subfolder:
-            folder = OutputFolder(self.storage, OutputPaths.for_video(name, provenance).folder, open_catalog(self.root))
+            folder = CachedFolder(self.storage, OutputPaths.for_video(name, provenance).folder, open_catalog(self.root))
             self._last_folders[provenance.model_label] = subfolder, folder
         return folder
 

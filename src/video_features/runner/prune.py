@@ -15,7 +15,7 @@ from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
 from ..outputs.file_names import is_foreign_bundle
 from ..outputs.formats import DatasetFormat
-from ..outputs.readers.caching.output_folder import OutputFolder
+from ..outputs.readers.caching.cached_folder import CachedFolder
 from ..outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ..outputs.readers.layouts.sidecar_outputs import SidecarOutput, list_possible_files, read_sidecar
 from ..settings import RunSettings
@@ -96,7 +96,7 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
             if claim is None:  # another process is writing a new video under this name
                 return
             stack.enter_context(claim)
-        current = read_sidecar(OutputFolder(storage, folder.name), output.sidecar_name)
+        current = read_sidecar(CachedFolder(storage, folder.name), output.sidecar_name)
         if current is None or current.to_metadata().source != output.stored_metadata.source:  # just replaced
             return
         for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):

@@ -28,9 +28,9 @@ from ..checksums import checksum_features, checksum_texts
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..provenance import OutputMetadata
+from ..readers.caching.cached_folder import CachedFolder
 from ..readers.caching.catalog import Catalog, ShardHeader, make_key, open_catalog
 from ..readers.caching.catalog_entry import CatalogEntry
-from ..readers.caching.output_folder import OutputFolder
 from ..readers.layouts.array_files import REPLACED_MESSAGE
 from . import shard_index
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
@@ -285,7 +285,7 @@ class ShardFiles:
         files = sorted(numbers, key=lambda file: (numbers[file], file))
         if files == list(self._indexes):
             return
-        folder = OutputFolder(self._storage, self._folder, self._catalog)
+        folder = CachedFolder(self._storage, self._folder, self._catalog)
         indexes = self._storage.map(partial(self._load_index, folder), files)
         self._indexes = {file: index for file, index in zip(files, indexes, strict=True) if index is not None}
         self._videos = {
@@ -298,7 +298,7 @@ class ShardFiles:
         match = SHARD_NAME_PATTERN.fullmatch(name)
         return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
 
-    def _load_index(self, folder: OutputFolder, file: str) -> ListedShard | None:
+    def _load_index(self, folder: CachedFolder, file: str) -> ListedShard | None:
         """Return a shard's index from memory, the catalog or the file. Return None if the shard is damaged or gone."""
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)

@@ -15,7 +15,7 @@ from ....storage.paths.locations import Location, display_location, join_locatio
 from ...datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER, ShardedDataset, ShardVideo, read_shard_index
 from ...formats import DATASET_FORMAT_SUFFIXES, UNPACKED_FORMAT, DatasetFormat, find_dataset_format
 from ..base import CatalogedOutput
-from ..caching.output_folder import OutputFolder
+from ..caching.cached_folder import CachedFolder
 
 UNPACKED_FOLDER_PATTERN = re.compile(rf"(.*)/({UNPACKED_FOLDER}/({'|'.join(DATASET_FORMAT_SUFFIXES)})(?:/.*)?)")
 
@@ -55,7 +55,7 @@ class DatasetOutput(CatalogedOutput):
         return self.dataset.load(self.video, verify=verify)
 
 
-def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
+def iter_dataset_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
     """Yield the latest version of each video in a folder's datasets, packed or not.
 
     `seen_ids` has the `ShardEntry.id` of the unpacked videos that a parent folder has already yielded.
@@ -69,7 +69,7 @@ def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Ite
     yield from _iter_unpacked_outputs(folder, seen_ids)
 
 
-def _iter_unpacked_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
+def _iter_unpacked_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
     for name in folder.sorted_files:
         if name.endswith(UNPACKED_FORMAT.suffix) and not SHARD_NAME_PATTERN.fullmatch(name):
             try:

@@ -23,9 +23,9 @@ from ...datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
 from ...formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, BundleFormat, find_dataset_format, list_array_formats
 from ...run_log import RUNS_FOLDER
 from ..base import SavedOutput
+from ..caching.cached_folder import CachedFolder
 from ..caching.catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
 from ..caching.catalog_entry import CatalogEntry
-from ..caching.output_folder import OutputFolder
 from .dataset_outputs import iter_dataset_outputs, list_shard_outputs
 from .reference_outputs import iter_reference_outputs
 from .sidecar_outputs import (
@@ -69,7 +69,7 @@ def list_outputs(
     catalog = open_catalog(root)
     catalog.entries.read_new_files()
     trusts_folders = trusts_folders and isinstance(root, Path) and updates_folder_times(root / RUNS_FOLDER)
-    folder = OutputFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
+    folder = CachedFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
     if subfolders is None:
         found = _walk_outputs(folder)
     else:
@@ -84,12 +84,12 @@ def list_outputs(
 def iter_outputs(location: Location) -> Iterator[SavedOutput]:
     """Like `list_outputs`, for callers that may stop early. Sidecars are read from their files."""
     _check_is_folder(location)
-    return _walk_outputs(OutputFolder(open_storage(location)))
+    return _walk_outputs(CachedFolder(open_storage(location)))
 
 
 def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
     """Return up to `count` outputs in a subfolder, without reading the sidecars of the others."""
-    return list(islice(_walk_outputs(OutputFolder(open_storage(root), subfolder, open_catalog(root))), count))
+    return list(islice(_walk_outputs(CachedFolder(open_storage(root), subfolder, open_catalog(root))), count))
 
 
 def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
@@ -98,7 +98,7 @@ def iter_named_outputs(location: Location, names: Sequence[str], feature: str | 
     Neither reads the sidecars of other videos. The guess starts in the subfolder that is named like `feature`.
     """
     _recent_catalogs.append(open_catalog(location))
-    folder = OutputFolder(open_storage(location))
+    folder = CachedFolder(open_storage(location))
     guessed: list[SavedOutput] = []
     if feature is not None and feature.isidentifier():
         guessed += _walk_subfolders([folder.get_subfolder(feature)], videos=names, try_default_path=True)
@@ -121,11 +121,11 @@ def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
     parent, name = split_location(location)
     if find_dataset_format(name) is not None and not _is_array_file(name):
         return list_shard_outputs(parent, name)
-    return [_find_output_of_file(OutputFolder(open_storage(parent)), name)]
+    return [_find_output_of_file(CachedFolder(open_storage(parent)), name)]
 
 
 def _walk_outputs(
-    folder: OutputFolder, seen_ids: Collection[str] = (), videos: Sequence[str] = (), *, try_default_path: bool = False
+    folder: CachedFolder, seen_ids: Collection[str] = (), videos: Sequence[str] = (), *, try_default_path: bool = False
 ) -> Iterator[SavedOutput]:
     """Yield the finished outputs in a folder and its subfolders.
 
@@ -159,22 +159,22 @@ def _walk_outputs(
     yield from _walk_subfolders(folder.list_subfolders(), seen_ids, videos, try_default_path=try_default_path)
 
 
-def _get_folder_version(folder: OutputFolder) -> int | None:
+def _get_folder_version(folder: CachedFolder) -> int | None:
     """Return a number that changes when a file is added or removed, or None if the listing cannot be cached."""
     if folder.catalog is None or folder.local_path is None:
         return None
     return hash_file_states([folder.local_path])
 
 
-def _restrict_to_videos(folder: OutputFolder, videos: Sequence[str]) -> OutputFolder:
+def _restrict_to_videos(folder: CachedFolder, videos: Sequence[str]) -> CachedFolder:
     """Return a view of a folder with only the files that may belong to these output names."""
     # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
     prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
     names = tuple(name for name in folder.files if name.startswith(prefixes))
-    return OutputFolder(folder.storage, folder.name, only_files=names)
+    return CachedFolder(folder.storage, folder.name, only_files=names)
 
 
-def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[SavedOutput], list[OutputFolder]] | None:
+def _recall_listing(folder: CachedFolder, version: int | None) -> tuple[list[SavedOutput], list[CachedFolder]] | None:
     """Return the outputs and the subfolders of a folder, if the catalog has them for this version."""
     assert folder.catalog is not None
     listing = folder.catalog.folders.get(make_key(folder.name))
@@ -188,7 +188,7 @@ def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[Sav
     return [SidecarOutput(entry, folder, format) for entry in entries], subfolders
 
 
-def _remember_listing(folder: OutputFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
+def _remember_listing(folder: CachedFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
     assert folder.catalog is not None
     suffix, *other_suffixes = {output.format.suffix for output in outputs} or {""}
     subfolders = [posixpath.basename(subfolder.name) for subfolder in folder.list_subfolders()]
@@ -200,7 +200,7 @@ def _remember_listing(folder: OutputFolder, version: int, outputs: Sequence[Side
 
 
 def _walk_subfolders(
-    folders: Iterable[OutputFolder],
+    folders: Iterable[CachedFolder],
     seen_ids: Collection[str] = (),
     videos: Sequence[str] = (),
     *,
@@ -213,7 +213,7 @@ def _walk_subfolders(
             folder.raise_unless_forbidden(error)
 
 
-def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Iterator[SavedOutput]:
+def _iter_array_outputs(folder: CachedFolder, version: int | None = None) -> Iterator[SavedOutput]:
     """Yield the outputs in a folder that have files per video, with or without a sidecar.
 
     Args:
@@ -247,7 +247,7 @@ def _count_array_files(output: SidecarOutput) -> int:
 
 
 def _iter_outputs_without_sidecar(
-    folder: OutputFolder, sidecar_entries: list[CatalogEntry], num_known_arrays: int
+    folder: CachedFolder, sidecar_entries: list[CatalogEntry], num_known_arrays: int
 ) -> Iterator[SavedOutput]:
     """Yield the reference tool's outputs among the array files that no sidecar accounts for."""
     suffixes = _list_array_suffixes()
@@ -260,10 +260,10 @@ def _iter_outputs_without_sidecar(
     yield from iter_reference_outputs(folder, sorted(unclaimed))
 
 
-def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]:
+def _find_at_default_path(folder: CachedFolder, video: str) -> list[SavedOutput]:
     """Return a video's outputs if the folder is `FEATURE/` or `FEATURE/MODEL/` and has the video's sidecar."""
     subfolder, stem = posixpath.split(video)
-    parent = OutputFolder(folder.storage, folder.path(subfolder).rstrip("/"))
+    parent = CachedFolder(folder.storage, folder.path(subfolder).rstrip("/"))
     for name in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
         entry = read_sidecar(parent, name)
         if entry is None:
@@ -271,20 +271,20 @@ def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]
         if _may_have_dataset(folder):  # the dataset may have the video too, so the folder must be listed
             return []
         files = _list_declared_files(parent, entry) or parent.restrict_to(list_possible_files(entry)).files
-        view = OutputFolder(folder.storage, parent.name, only_files=(name, *files))
+        view = CachedFolder(folder.storage, parent.name, only_files=(name, *files))
         format = find_array_format(view, entry, list_formats_by_preference())
         return [] if format is None else [SidecarOutput(entry, view, format)]
     return []
 
 
-def _may_have_dataset(folder: OutputFolder) -> bool:
+def _may_have_dataset(folder: CachedFolder) -> bool:
     unpacked = folder.path(UNPACKED_FOLDER)
     if folder.local_path is None:  # for a missing folder, s3fs's `ls` would list the parent
         return bool(folder.storage.stat_files(unpacked))
     return bool(folder.storage.list_folder(unpacked))
 
 
-def _list_declared_files(folder: OutputFolder, entry: CatalogEntry) -> list[str]:
+def _list_declared_files(folder: CachedFolder, entry: CatalogEntry) -> list[str]:
     """In object storage, return the arrays that a sidecar lists, if the first exists. That spares many requests."""
     names = list(entry.to_metadata().bytes or ())
     has_only_arrays = bool(names) and len(names) == len(entry.kind.arrays)
@@ -302,7 +302,7 @@ def _list_array_suffixes() -> tuple[str, ...]:
     return tuple(format.suffix for format in list_array_formats())
 
 
-def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
+def _find_output_of_file(folder: CachedFolder, name: str) -> SavedOutput:
     """Return the output that a file belongs to. Raises OutputError if there is none, or if it is unfinished."""
     location = display_location(join_location(folder.location, name))
     is_sidecar = name.endswith(SIDECAR_SUFFIX)
@@ -354,9 +354,9 @@ def is_folder(location: Location) -> bool:
         return location.is_dir()
     parent, name = split_location(location)
     is_bucket = str(parent).endswith("/")
-    if not is_bucket and name in OutputFolder(open_storage(parent)).files:
+    if not is_bucket and name in CachedFolder(open_storage(parent)).files:
         return False
-    folder = OutputFolder(open_storage(location))
+    folder = CachedFolder(open_storage(location))
     if not folder.files and not folder.list_subfolders():  # object storage has no empty folders
         raise OutputError(f"{display_location(location)}: no such file or folder")
     return True

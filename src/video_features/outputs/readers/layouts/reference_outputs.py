@@ -19,7 +19,7 @@ from ...file_names import OutputPaths
 from ...formats import BundleFormat, Format, list_array_formats
 from ...provenance import Provenance
 from ..base import SavedOutput
-from ..caching.output_folder import OutputFolder
+from ..caching.cached_folder import CachedFolder
 from .array_files import get_lazy_array, read_array, read_bundle
 
 log = logging.getLogger(__name__)
@@ -33,7 +33,7 @@ I3D_KEYS = ("rgb", "flow")  # every other feature uses its own name as its key
 class ReferenceOutput(SavedOutput):
     """Array files without metadata. `names` maps array keys to file names, with the feature values first."""
 
-    folder: OutputFolder
+    folder: CachedFolder
     stem: str
     feature: str
     format: Format
@@ -125,7 +125,7 @@ def find_bare_arrays(
     if is_native and find_files(keys, other):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
         is_native = bool(find_files(NATIVE_ONLY_KEYS, other))
     names = values | find_files(TIMING_KEYS)
-    output = ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
+    output = ReferenceOutput(CachedFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
     return output, is_native
 
 
@@ -141,11 +141,11 @@ def _find_bare_bundle(
     is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)
     values = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
     names = dict.fromkeys(values if is_native else [paths.feature], posixpath.basename(name))
-    return ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, paths.feature, format, names), is_native
+    return ReferenceOutput(CachedFolder(storage, paths.folder), paths.stem, paths.feature, format, names), is_native
 
 
 def iter_reference_outputs(
-    folder: OutputFolder, names: Collection[str], *, include: str = ""
+    folder: CachedFolder, names: Collection[str], *, include: str = ""
 ) -> Iterator[ReferenceOutput]:
     """Yield the outputs among files that belong to no sidecar.
 

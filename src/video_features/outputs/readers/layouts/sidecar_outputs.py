@@ -18,9 +18,9 @@ from ...file_names import ExtraFiles, OutputPaths, get_model_folder, list_array_
 from ...formats import SIDECAR_SUFFIX, Format, list_array_formats
 from ...provenance import OutputMetadata, Provenance
 from ..base import PREDICTIONS, PREVIEW, CatalogedOutput
+from ..caching.cached_folder import CachedFolder
 from ..caching.catalog import hash_file_states, make_key
 from ..caching.catalog_entry import STEM, CatalogEntry, OutputKind
-from ..caching.output_folder import OutputFolder
 from .array_files import load_array_files
 
 
@@ -28,7 +28,7 @@ from .array_files import load_array_files
 class SidecarOutput(CatalogedOutput):
     """Array files with a sidecar."""
 
-    folder: OutputFolder
+    folder: CachedFolder
     format: Format
 
     @property
@@ -124,12 +124,12 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
     return ""
 
 
-def iter_sidecars(folder: OutputFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
+def iter_sidecars(folder: CachedFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
     """Yield a catalog entry for each of the named files that is a readable sidecar."""
     return filter(None, folder.storage.map(partial(_read_if_permitted, folder), names))
 
 
-def _read_if_permitted(folder: OutputFolder, name: str) -> CatalogEntry | None:
+def _read_if_permitted(folder: CachedFolder, name: str) -> CatalogEntry | None:
     try:
         return read_sidecar(folder, name)
     except OutputError as error:
@@ -137,7 +137,7 @@ def _read_if_permitted(folder: OutputFolder, name: str) -> CatalogEntry | None:
         return None
 
 
-def read_sidecar(folder: OutputFolder, name: str, key: int = 0) -> CatalogEntry | None:
+def read_sidecar(folder: CachedFolder, name: str, key: int = 0) -> CatalogEntry | None:
     """Return the content of a file, or None if it is missing, damaged or not a sidecar. Pass its `key`, if known."""
     key = key or folder.get_catalog_key(name)
     if folder.catalog is None or not key:
@@ -150,7 +150,7 @@ def read_sidecar(folder: OutputFolder, name: str, key: int = 0) -> CatalogEntry 
     return entry
 
 
-def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | None:
+def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | None:
     try:
         metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
@@ -168,7 +168,7 @@ def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | 
     return CatalogEntry.from_metadata(key, prefix + name.removesuffix(suffix), metadata)
 
 
-def respell_like_arrays(folder: OutputFolder, entry: CatalogEntry) -> CatalogEntry:
+def respell_like_arrays(folder: CachedFolder, entry: CatalogEntry) -> CatalogEntry:
     """Read `A_clip.json` as `a_clip.json` if its array is `a_clip.npy`, as on a case-insensitive file system."""
     for key, format in product(entry.kind.arrays[:1], list_array_formats()):
         (ending,) = list_array_endings([key], entry.kind.provenance.feature, format)
@@ -189,7 +189,7 @@ def list_formats_by_preference(preferred_suffix: str = "") -> list[Format]:
     return sorted(list_array_formats(), key=lambda format: (format.suffix != preferred_suffix, not format.is_npy))
 
 
-def find_array_format(folder: OutputFolder, entry: CatalogEntry, formats: Sequence[Format]) -> Format | None:
+def find_array_format(folder: CachedFolder, entry: CatalogEntry, formats: Sequence[Format]) -> Format | None:
     """Return the first format in which all arrays of a sidecar exist."""
     stem, keys, files = entry.stem, entry.kind.arrays, folder.files
     if not keys:

@@ -1,4 +1,4 @@
-"""`OutputFolder`: the names and versions of the files in a single directory, which is listed at most once."""
+"""`CachedFolder`: the names and versions of the files in a single directory, which is listed at most once."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class _Children(NamedTuple):
 
 
 @dataclass(frozen=True)
-class OutputFolder:
+class CachedFolder:
     """A folder that is listed at most once.
 
     Attributes:
@@ -73,12 +73,12 @@ class OutputFolder:
             raise error
         _warn_once(self.local_path, str(error))
 
-    def restrict_to(self, names: Iterable[str]) -> OutputFolder:
+    def restrict_to(self, names: Iterable[str]) -> CachedFolder:
         """Return a view with only the named files that exist. Checks each file instead of listing the folder."""
         names = list(names)
         sizes = self.storage.map(self.storage.size, map(self.path, names))
         existing = tuple(name for name, size in zip(names, sizes, strict=True) if size is not None)
-        return OutputFolder(self.storage, self.name, only_files=existing)
+        return CachedFolder(self.storage, self.name, only_files=existing)
 
     @cached_property
     def local_path(self) -> str | None:
@@ -125,11 +125,11 @@ class OutputFolder:
     def sorted_files(self) -> list[str]:
         return sorted(self.files)
 
-    def list_subfolders(self) -> list[OutputFolder]:
+    def list_subfolders(self) -> list[CachedFolder]:
         """Return the subfolders that are not hidden, sorted by name."""
         return [self.get_subfolder(name) for name in sorted(self._children.folders) if not name.startswith(".")]
 
-    def get_subfolder(self, name: str) -> OutputFolder:
+    def get_subfolder(self, name: str) -> CachedFolder:
         return replace(self, name=self.path(name), only_files=None)
 
     def path(self, name: str) -> str:
