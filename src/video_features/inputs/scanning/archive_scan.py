@@ -73,7 +73,7 @@ def is_whole_archive(video: Video) -> bool:
 def is_unlisted(video: Video) -> bool:
     """Return whether this is an archive whose videos are unknown until it is decompressed."""
     archive = find_sequential_archive(video.path) if is_whole_archive(video) else None
-    return archive is not None and not archive.is_listed
+    return archive is not None and not archive.load_cached_listing()
 
 
 def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
@@ -228,7 +228,7 @@ class _MemberScan:
         During the first pass over a sequential archive, most videos are yielded as soon as they are reached.
         """
         streamed = set[str]()
-        if self._archive.is_sequential and not self._archive.is_listed:
+        if self._archive.is_sequential and not self._archive.load_cached_listing():
             for certain in filter(self._is_certain, self._archive.iter_members()):
                 streamed.add(certain.name)
                 yield get_member_location(self._location, certain)

@@ -70,9 +70,8 @@ class Archive:
         self._scanner: Iterator[Member] | None = None
         self._lock = threading.RLock()
 
-    @property
-    def is_listed(self) -> bool:
-        """Whether all members are known without reading the archive."""
+    def load_cached_listing(self) -> bool:
+        """Load the cached listing, if any. Return whether all members are known without reading the archive."""
         with self._lock:
             if not self._is_complete:
                 self._load_listing()
@@ -103,7 +102,7 @@ class Archive:
     def list_members(self) -> list[Member]:
         """Return all members. Unlike in `iter_members`, members that a later version replaces are always marked."""
         with self._lock:
-            if not self.is_listed:
+            if not self.load_cached_listing():
                 with self.file.cache_responses():
                     while not self._is_complete:
                         self._advance()
@@ -218,7 +217,7 @@ class Archive:
 
     def _advance(self) -> None:
         """Read one more member, or complete the listing."""
-        if self._scanner is None and self.is_listed:
+        if self._scanner is None and self.load_cached_listing():
             return
         scanner = self._scanner or islice(self._scan(), len(self._members), None)
         self._scanner = None  # after an I/O error or an interrupt, the next call starts over

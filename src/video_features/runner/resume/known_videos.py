@@ -78,15 +78,15 @@ class KnownVideos:
         self._moved = set[SavedSource]()  # found at a new path during this run
         self._spellings = StoredSpellings()
 
-    @property
-    def index(self) -> OutputIndex:
+    def list_outputs(self) -> OutputIndex:
+        """Return the index of the output folder, which the first call lists."""
         if self._index is None:
             self._index = self._open_index()
         return self._index
 
     @property
     def is_listed(self) -> bool:
-        """Whether `index` takes no further I/O."""
+        """Whether `list_outputs` needs no further I/O."""
         return self._index is not None
 
     def _open_index(self) -> OutputIndex:
@@ -110,7 +110,7 @@ class KnownVideos:
     def list_unchanged_names(self, task: Task) -> list[str]:
         """Return the names of the outputs that have a task's path, size, time and time range. This takes no I/O."""
         assert task.identity is not None
-        listing = self.index.listing
+        listing = self.list_outputs().listing
         entries = (
             listing.outputs[position].entry for position in listing.lookup.find_recorded_path(task.identity.address)
         )
@@ -121,13 +121,13 @@ class KnownVideos:
         return self._get_nearby_sources(name).by_name.get(name.casefold(), [])
 
     def _get_nearby_sources(self, name: str) -> _SourceTables:
-        listing = self.index.listing
+        listing = self.list_outputs().listing
         videos = [] if listing.is_complete else listing.list_videos(listing.lookup.find_names([name]))
         return self._all_sources if listing.is_complete else _SourceTables(videos)
 
     @cached_property
     def _all_sources(self) -> _SourceTables:
-        return _SourceTables(self.index.videos)
+        return _SourceTables(self.list_outputs().videos)
 
     def find_qualified_name(self, task: Task, *, only_if_changed: bool) -> str | None:
         """For a task named `a`, return a longer name under which its path has outputs, such as `2024/a` or `a.MOV`.
@@ -150,7 +150,7 @@ class KnownVideos:
     def find_origin(self, task: Task) -> SavedSource | None:
         """Return the file that a video was before it was moved or renamed, if its SHA-256 proves that."""
         fingerprint = task.fingerprint
-        if not self.index.listing.lookup.find_sample(fingerprint.sample_digest):
+        if not self.list_outputs().listing.lookup.find_sample(fingerprint.sample_digest):
             return None
         for source in self.list_sources_at(task):
             if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
@@ -208,7 +208,7 @@ class KnownVideos:
 
     @cached_property
     def _listed_keys(self) -> set[int]:
-        return {output.entry.key for output in self.index.listing.outputs} - {0}
+        return {output.entry.key for output in self.list_outputs().listing.outputs} - {0}
 
     def _find_gone_sources(self, sample_key: SampleKey) -> dict[Hashable, list[SavedSource]]:
         """Return the files with this sample that are gone, each under (SHA-256, mtime) and under (SHA-256, None)."""
@@ -221,7 +221,7 @@ class KnownVideos:
 
     def _list_sources_with_sample(self, key: SampleKey) -> list[SavedSource]:
         """Return the files whose SHA-256 is known. Of the names of one video, the latest comes last."""
-        listing = self.index.listing
+        listing = self.list_outputs().listing
         videos = sorted(listing.list_videos(listing.lookup.find_sample(key[1])), key=lambda video: video.path)
         sources = [source for video in videos for source in video.sources if source.metadata.sha256]
         sources = [source for source in sources if _get_sample_key(source.metadata, source.metadata.segment) == key]

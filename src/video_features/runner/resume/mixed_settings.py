@@ -96,7 +96,7 @@ class MixedSettingsNotice:
             elif is_at_end:
                 index = open_run_index(run, [provenance.feature], trusts_folders=True)
             else:
-                index = known.index
+                index = known.list_outputs()
             return _compare_outputs(index, name, provenance, exempt, only_existing=is_at_end)
         return _Comparison()
 
