@@ -19,7 +19,7 @@ import s3fs
 
 from support.mocks.s3_server import objects, put, s3
 from support.outputs.packed_datasets import SUFFIXES, check, extracted, files, videos
-from video_features import SettingsError, convert, extract, iter_features, load_features, open_index
+from video_features import OutputError, SettingsError, convert, extract, iter_features, load_features, open_index
 from video_features._utils.signals import wait_for_result
 from video_features.outputs.datasets import packer, shard_index
 from video_features.storage.atomic_write import temporary_path
@@ -181,14 +181,12 @@ def test_video_packed_by_another_run_is_not_extracted_again(tmp_path: Path, monk
 
 
 @pytest.mark.parametrize("format", SUFFIXES)
-def test_full_disk_loses_no_finished_video(
-    format: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_full_disk_loses_no_finished_video(format: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     given, usage = videos(3), namedtuple("usage", "free")(1000)
     with monkeypatch.context() as full:
         full.setattr(shutil, "disk_usage", lambda path: usage)
-        assert set(extracted(given, tmp_path, format).values()) == {"done"}
-    assert "No space left on device" in caplog.text and "the next run packs them" in caplog.text
+        with pytest.raises(OutputError, match=r"No space left on device.*the next run packs them"):
+            extracted(given, tmp_path, format)
     check(iter_features(tmp_path), given)
     extracted(given, tmp_path, format)
     assert files(tmp_path) == [f"colour/colour-00000{SUFFIXES[format]}"]
@@ -303,15 +301,15 @@ def test_closed_run_stops_packing(command: str, tmp_path: Path, monkeypatch: pyt
 
 
 def test_videos_stay_unpacked_if_their_shard_cannot_be_read_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     as_text = shard_index.ShardIndex.as_text
     with monkeypatch.context() as patch:
         patch.setattr(
             shard_index.ShardIndex, "as_text", lambda self: as_text(self) if len(self.entries) == 1 else "damaged"
         )
-        extracted(given := videos(5), tmp_path, "safetensors")
-        assert "cannot be read back; the finished videos stay in the folder `unpacked`" in caplog.text
+        with pytest.raises(OutputError, match="cannot be read back; the finished videos stay in the folder `unpacked`"):
+            extracted(given := videos(5), tmp_path, "safetensors")
         assert files(tmp_path) == [f"colour/unpacked/safetensors/{name}_colour.safetensors" for name in given]
     assert set(extracted(given, tmp_path, "safetensors").values()) == {"already extracted"}
     assert files(tmp_path) == ["colour/colour-00000.safetensors"]

@@ -185,7 +185,7 @@ class ShardedDataset:
         """Read a video wherever it is now. Raises OutputError if the saved output no longer matches `metadata`."""
         for _ in range(2):  # retry once, because the video may have been packed since the last listing
             video = self.find(name, metadata.provenance.feature)
-            if video is not None and metadata.describes_same_values(video.entry.metadata):
+            if video is not None and video.entry.has_values_of(metadata):
                 with suppress(FileNotFoundError):
                     return self._read(video, verify)
             self.refresh()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import math
 import posixpath
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
@@ -29,6 +31,9 @@ from ..readers.layouts.array_files import translate_read_errors
 from ..readers.layouts.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
+from .table_schema import OTHER_FORMATS
+
+log = logging.getLogger(__name__)
 
 
 class DatasetSink:
@@ -52,6 +57,7 @@ class DatasetSink:
         self._limits = NameLimits.for_location(root)
         self._datasets: dict[str, ShardedDataset] = {}
         self._first_entries: dict[tuple[str, str], ShardEntry] = {}  # by folder and fingerprint
+        self._has_warned_about_grids = False
 
     def check_compatible(
         self,
@@ -95,8 +101,11 @@ class DatasetSink:
             )
         if self.format.commit is None:  # without a manifest, shards need not share a schema
             return
+        if first.entry.fits_any_schema:  # `write` checks each video
+            return
         saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
-        if shapes and saved_shapes != list(shapes):
+        sequence_shapes = [_flatten_grid(shape, provenance) for shape in shapes if shape is not None]
+        if shapes and saved_shapes not in (list(shapes), sequence_shapes):
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, but {folder} has "
                 f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
@@ -145,6 +154,9 @@ class DatasetSink:
         return FileStaging(partial(self.storage.temporary_path, self.record(name, provenance)), stream_to_files=True)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
+        is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
+        if self.format.has_schema:
+            features = self._match_token_sequences(features)
         metadata = OutputMetadata.from_json(features.record)
         folder = self.get_dataset(metadata.provenance).local_folder
         metadata = replace(metadata, source=metadata.source.with_relative_path(folder))
@@ -157,8 +169,31 @@ class DatasetSink:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
         self.get_dataset(metadata.provenance).add_unpacked(video.file)
         result = self._to_lazy_result(video)
-        is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
         return result if is_staged else replace(result, features=features)
+
+    def _match_token_sequences(self, features: Features) -> Features:
+        """Flatten grids of tokens if the table has them as sequences, as older releases may have saved them."""
+        if features.record["settings"].get("pool") != "tokens":
+            return features
+        provenance = Provenance.from_json(features.record)
+        first = self._find_first_entry(provenance)
+        if first is None:
+            return features
+        values = dict(features.values)
+        for key, shape in features.shapes.items():
+            sequence_shape = _flatten_grid(shape[1:], provenance)
+            if list(sequence_shape) == first.metadata.shapes.get(key, [])[1:]:
+                values[key] = values[key].reshape(len(features), *sequence_shape)
+        if all(values[key].shape == shape for key, shape in features.shapes.items()):
+            return features
+        if not self._has_warned_about_grids:
+            self._has_warned_about_grids = True
+            log.warning(
+                "%s holds sequences of tokens, so new grids are flattened row by row; another output folder keeps them",
+                display_location(self.storage.location(self.get_folder(provenance))),
+            )
+        shapes = {key: list(array.shape) for key, array in values.items()}
+        return replace(features, values=values, record={**features.record, "shapes": shapes})
 
     @contextmanager
     def _keeping_one_schema(self, video: ShardVideo) -> Iterator[None]:
@@ -168,16 +203,17 @@ class DatasetSink:
         writing, so that at least one worker sees the other's video.
         """
         entry = video.entry
-        if not self.format.has_schema or not entry.metadata.may_vary_in_shape:
+        if not self.format.has_schema or not entry.metadata.may_vary_in_shape or entry.fits_any_schema:
             yield
             return
         provenance = entry.metadata.provenance
         key = self.get_folder(provenance), provenance.get_fingerprint()
-        first = self._first_entries.get(key)
-        others = [first] if first is not None else islice(self._iter_table_entries(provenance), 1)
-        _check_same_schema(entry, others, self.format)
+        _check_no_empty_steps(entry, self.format)
+        first = self._find_first_entry(provenance)
+        if first is not None:
+            _check_same_schema(entry, [first], self.format)
         yield
-        if first is None:
+        if key not in self._first_entries:
             try:
                 _check_same_schema(entry, self._iter_table_entries(provenance), self.format)
             except OutputError:
@@ -185,19 +221,29 @@ class DatasetSink:
                 raise
             self._first_entries[key] = entry
 
+    def _find_first_entry(self, provenance: Provenance) -> ShardEntry | None:
+        """Return a video that has the schema of the table, or None if the table has no rows yet."""
+        key = self.get_folder(provenance), provenance.get_fingerprint()
+        if key in self._first_entries:
+            return self._first_entries[key]
+        return next(self._iter_table_entries(provenance), None)
+
     def _iter_table_entries(self, provenance: Provenance) -> Iterator[ShardEntry]:
         """Yield the entries whose schema a new video must match: all unpacked videos, and one packed video."""
         fingerprint = provenance.get_fingerprint()
 
-        def stays_in_table(entry: ShardEntry) -> bool:  # without a manifest, `overwrite` can change the schema
+        def decides_schema(entry: ShardEntry) -> bool:
+            if entry.fits_any_schema:
+                return False
+            # Without a manifest, `overwrite` can change the schema.
             return self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint
 
         dataset = self.get_dataset(provenance)
         unpacked = filter(None, dataset.read_entries(sorted(dataset.list_unpacked())))
-        yield from filter(stays_in_table, unpacked)
+        yield from filter(decides_schema, unpacked)
         dataset.shards.refresh()
         packed = (video.entry for video in dataset.shards.iter_videos())
-        yield from islice(filter(stays_in_table, packed), 1)
+        yield from islice(filter(decides_schema, packed), 1)
 
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, DatasetOutput) or output.dataset.format.name != self.format.name:
@@ -250,14 +296,31 @@ class DatasetSink:
         return self.get_dataset(metadata.provenance).load_by_name(name, metadata)
 
 
+def _flatten_grid(step_shape: tuple[int, ...], provenance: Provenance) -> tuple[int, ...]:
+    """Return (H × W, D) for a grid of tokens (H, W, D). Other shapes stay as they are."""
+    if provenance.settings.get("pool") != "tokens" or len(step_shape) < 3:
+        return step_shape
+    return math.prod(step_shape[:-1]), step_shape[-1]
+
+
+def _check_no_empty_steps(entry: ShardEntry, format: DatasetFormat) -> None:
+    for key, shape in entry.metadata.shapes.items():
+        if 0 in shape[1:]:
+            raise OutputError(
+                f"{format.name} cannot hold {key}, whose time steps have the empty shape {tuple(shape[1:])}",
+                hints=[f"return empty start_seconds and end_seconds too, or use the format {OTHER_FORMATS}"],
+            )
+
+
 def _check_same_schema(entry: ShardEntry, others: Iterable[ShardEntry], format: DatasetFormat) -> None:
     def describe(one: ShardEntry) -> str:
-        return ", ".join(f"{key} {tuple(shape[1:])}" for key, shape in one.metadata.shapes.items())
+        arrays = ", ".join(f"{key} {tuple(shape[1:])}" for key, shape in one.metadata.shapes.items())
+        return f"{arrays} with texts" if one.has_texts else arrays
 
     for other in others:
         if other.schema != entry.schema:
             raise OutputError(
-                f"{format.name} needs one shape and type for all time steps, "
+                f"{format.name} needs one shape for all time steps, "
                 f"but this video has {describe(entry)} and {other.name} has {describe(other)}",
-                hints=["use another folder with the format numpy, pt, safetensors, hdf5 or webdataset"],
+                hints=[f"use another folder with the format {OTHER_FORMATS}"],
             )

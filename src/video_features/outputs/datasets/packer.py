@@ -8,21 +8,24 @@ import posixpath
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 
 from ..._utils.signals import raise_if_stopped, set_stop_condition
 from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
+from ...messages import to_message
 from ...results import Features, Outcome
 from ...storage import FileStat
 from ...storage.locks.folder_lock import folder_lock
 from ...storage.paths.locations import display_location
 from ..base import Sink
-from ..formats import UNPACKED_FORMAT, VideoArrays
+from ..formats import UNPACKED_FORMAT, ShardReader, VideoArrays
 from ..provenance import Provenance
+from ..readers.layouts.array_files import translate_read_errors
 from .dataset import ShardedDataset, ShardVideo, open_shard
 from .dataset_sink import DatasetSink
 from .shard_index import ShardEntry, ShardIndex
+from .table_schema import TableSchema
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +34,11 @@ MAX_SHARD_VIDEOS = 10_000
 MAX_SHARD_PREDICTIONS_BYTES = 1 << 24  # predictions are in the header, which readers limit to 100 MB
 VIDEO_OVERHEAD_BYTES = 1 << 14  # an upper bound on what a format adds per video
 FLOAT32_BYTES = 4
+UNPACKED_HINT = "the finished videos stay in the folder `unpacked`, and the next run packs them"
+
+
+class _ConcurrentChangeError(OutputError):
+    """Another run has changed a video that was being packed. That run packs the folder when it ends."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +67,7 @@ class Packer:
         self._shards = dataset.shards
         self._feature = feature
         self._is_claimed = is_claimed
+        self._schemas: dict[tuple[str, str], TableSchema] = {}  # by file and `ShardEntry.id`; a shard needs no id
 
     def is_needed(self) -> bool:
         """Return whether there is anything to pack or to clean up."""
@@ -79,7 +88,9 @@ class Packer:
             self._shards.set_aside(file)
         count = 0
         for group in self._group_into_shards(everything=everything):
-            self._write_shard([item.video for item in group], sum(item.stat.size_bytes for item in group))
+            schema = self._unify_table([item.video for item in group])
+            self._write_shard([item.video for item in group], sum(item.stat.size_bytes for item in group), schema)
+            self._commit_and_remove_replaced()
             self._remove_unpacked({item.video.file: item.stat for item in group})
             count += len(group)
         if everything:
@@ -107,36 +118,51 @@ class Packer:
     def _finish_previous_call(self) -> None:
         """Complete an interrupted `pack` or `drop`: update the manifest, and remove the replaced shards."""
         self._shards.refresh()
+        if self._dataset.format.commit is not None:  # a manifest cannot list shards of different types
+            self._unify_table([])
+        self._commit_and_remove_replaced()
+
+    def _commit_and_remove_replaced(self) -> None:
         self._commit()
         for file in self._shards.list_replaced():
             self._shards.remove(file)
 
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
-        """Yield the unpacked videos, then remove the files of videos that an interrupted call already packed."""
+        """Yield the unpacked videos, then remove the files of videos that an interrupted call already packed.
+
+        Videos that fit any schema come last, so that they can join the shard of another video.
+        """
         stats = self._dataset.list_unpacked()
         packed_ids = {video.listed.id for video in self._shards.iter_videos()}
         files = sorted(stats)
         already_packed = set()
+        deferred = []
         for file, entry in zip(files, self._dataset.read_entries(files), strict=True):
             raise_if_stopped()
             if entry is None:
                 continue
             if entry.id in packed_ids:
                 already_packed.add(file)
+            elif entry.fits_any_schema and self._dataset.format.has_schema:
+                deferred.append(_UnpackedVideo(ShardVideo.from_entry(file, entry), stats[file]))
             else:
                 yield _UnpackedVideo(ShardVideo.from_entry(file, entry), stats[file])
+        yield from deferred
         self._remove_unpacked({file: stat for file, stat in stats.items() if file in already_packed})
 
     def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
         """Remove the files of packed videos, unless a process has rewritten them since `stats`, or is about to."""
+        self._schemas = {key: schema for key, schema in self._schemas.items() if key[0] not in stats}
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
         """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too."""
         groups: dict[str, list[_UnpackedVideo]] = {}
         fill: dict[str, float] = {}  # the fraction of a shard that each group takes
+        schema = ""
         for item in self._iter_unpacked():
-            schema = item.video.entry.schema if self._dataset.format.has_schema else ""
+            if self._dataset.format.has_schema and not item.video.entry.fits_any_schema:
+                schema = item.video.entry.schema
             if fill.get(schema, 0) and fill[schema] + item.shard_fraction > 1:
                 yield groups.pop(schema)
                 fill[schema] = 0
@@ -148,15 +174,98 @@ class Packer:
         if everything:
             yield from groups.values()
 
-    def _write_shard(self, videos: Sequence[ShardVideo], size_bytes: int, replaces: Sequence[str] = ()) -> None:
-        """Write a shard atomically, check that its index can be read back, and add it to the manifest."""
-        index = ShardIndex([video.entry for video in videos], [posixpath.basename(file) for file in replaces])
+    def _may_vary_in_type(self, videos: Iterable[ShardVideo]) -> bool:
+        return self._dataset.format.has_schema and any(video.entry.may_vary_in_type for video in videos)
+
+    def _unify_table(self, new_videos: Sequence[ShardVideo]) -> TableSchema | None:
+        """Return the common schema of new videos and the shards that they join, and rewrite the shards that differ.
+
+        The caller commits the rewritten shards. Returns None if the format or the model needs no promotion.
+        """
+        shard_videos = self._pick_video_per_shard(new_videos)
+        if not self._may_vary_in_type(new_videos or shard_videos):
+            return None
+        videos = [*shard_videos, *new_videos]
+        with_rows = [video for video in videos if video.listed.num_steps]
+        # After a change of the settings, a folder of Parquet files may hold several tables. Continue the latest table.
+        with_rows = [video for video in with_rows if video.entry.schema == with_rows[-1].entry.schema]
+        schema = self._find_common_schema(with_rows) if with_rows else self._read_schema(videos[0])
+        for video in shard_videos:
+            is_in_table = video in with_rows or not video.listed.num_steps
+            if is_in_table and self._read_schema(video) != schema:
+                self._cast_shard(video.file, schema)
+        return schema
+
+    def _pick_video_per_shard(self, new_videos: Sequence[ShardVideo]) -> list[ShardVideo]:
+        """Return one video of each shard, with time steps if possible, to stand for the shard's schema.
+
+        Shards that the new videos supersede are left out, unless a manifest has to list them beside the new shard.
+        """
+        superseded = set() if self._dataset.format.commit else {video.listed.name for video in new_videos}
+        videos = []
+        for file, index in self._shards.get_current().items():
+            entries = [entry for entry in index.entries if entry.name not in superseded]
+            if entries:
+                videos.append(ShardVideo(file, max(entries, key=lambda entry: entry.num_steps)))
+        return videos
+
+    def _find_common_schema(self, videos: Sequence[ShardVideo]) -> TableSchema:
+        """Promote the types of these videos' files. Only the files whose types change are read in full."""
+        schemas = list(self._storage.map(self._read_schema, videos))
+        common = TableSchema.promote(schemas)
+        for video, schema in zip(videos, schemas, strict=True):
+            if schema != common:
+                in_file = self._list_latest_videos(video.file) if video.is_packed else [video]
+                common = common.widen_to_hold(self._read(other) for other in in_file if other.listed.num_steps)
+        return common
+
+    def _cast_shard(self, file: str, schema: TableSchema) -> None:
+        """Replace a shard with a shard of another schema."""
+        # A video that is about to be superseded may have other shapes, and is dropped.
+        videos = [video for video in self._list_latest_videos(file) if schema.has_shapes_of(video.entry)]
+        if videos:
+            self._write_shard(videos, sum(video.entry.max_bytes for video in videos), schema, replaces=[file])
+        else:
+            self._shards.remove(file)
+            self._shards.refresh()
+
+    def _list_latest_videos(self, file: str) -> list[ShardVideo]:
+        """Return the videos of a shard that no later shard supersedes."""
+        return [video for video in self._shards.iter_videos() if video.file == file]
+
+    def _read_schema(self, video: ShardVideo) -> TableSchema:
+        """Return the schema of a video's file, without reading its rows."""
+        key = video.file, "" if video.is_packed else video.entry.id
+        if key not in self._schemas:
+            with translate_read_errors(self._storage, video.file), self._open(video) as reader:
+                self._schemas[key] = TableSchema.from_arrays(video.entry, reader.read_video(video.entry.key, 0, 0))
+        return self._schemas[key]
+
+    def _cast_entry(self, video: ShardVideo, schema: TableSchema | None) -> ShardEntry:
+        """Return a video's entry for a shard with this schema. A new checksum must not hide earlier damage."""
+        if schema is None:
+            return video.entry
+        has_same_order = list(video.entry.metadata.shapes) == list(schema.columns)
+        if video.listed.num_steps and has_same_order and self._read_schema(video) == schema:
+            return video.entry
+        return video.entry.with_arrays_of(schema.cast(self._dataset.load(video, verify=True)))
+
+    def _write_shard(
+        self,
+        videos: Sequence[ShardVideo],
+        size_bytes: int,
+        schema: TableSchema | None = None,
+        replaces: Sequence[str] = (),
+    ) -> None:
+        """Write a shard atomically, and check that its index can be read back. Cast the videos to `schema`, if any."""
+        entries = [self._cast_entry(video, schema) for video in videos]
+        index = ShardIndex(entries, [posixpath.basename(file) for file in replaces])
         name = self._shards.make_shard_name(self._feature)
         location = self._storage.location(name)
         log.info("Packing %s into %s", pluralize(len(videos), "video"), location)
         with self._storage.atomic_write(name, packed_bytes=size_bytes + VIDEO_OVERHEAD_BYTES * len(videos)) as path:
             try:
-                self._dataset.format.write(path, index.as_text(), self._iter_arrays(videos))
+                self._dataset.format.write(path, index.as_text(), self._iter_arrays(videos, schema))
             except (VideoFeaturesError, OSError):
                 raise
             except Exception as error:  # each library raises its own types
@@ -167,7 +276,6 @@ class Packer:
         if name not in self._shards.get_current():
             self._storage.remove([name])
             raise WriteError(f"{display_location(location)}: cannot be read back")
-        self._commit()
 
     def _commit(self, without: str = "") -> None:
         """List the current shards except `without` in the format's manifest. Call this before removing a shard."""
@@ -186,21 +294,26 @@ class Packer:
                 location = display_location(files[-1])
                 raise WriteError(f"{location}: cannot be added to its dataset ({format_exception(error)})") from error
 
-    def _iter_arrays(self, videos: Sequence[ShardVideo]) -> Iterator[VideoArrays]:
+    def _iter_arrays(self, videos: Sequence[ShardVideo], schema: TableSchema | None) -> Iterator[VideoArrays]:
         for video in videos:
-            raise_if_stopped()
-            try:
-                features = self._shards.read(video) if video.is_packed else self._read_unpacked(video)
-                yield video.entry.to_video_arrays(features)
-            except FileNotFoundError:
-                raise OutputError(f"{video.file} was removed while it was being packed") from None
+            features = self._read(video)
+            yield video.entry.to_video_arrays(features if schema is None else schema.cast(features))
 
-    def _read_unpacked(self, video: ShardVideo) -> Features:
-        with closing(open_shard(self._storage, video.file, UNPACKED_FORMAT)) as reader:
-            entry = video.entry
-            if entry.id not in reader.index:  # a substring search is faster than parsing the index again
-                raise OutputError(f"{video.file} was rewritten while it was being packed")
-            return entry.to_features(reader.read_video(entry.key, 0, entry.metadata.num_steps))
+    def _read(self, video: ShardVideo) -> Features:
+        raise_if_stopped()
+        if video.is_packed:
+            with _reporting_removal(video):
+                return self._shards.read(video)
+        with self._open(video) as reader:
+            return video.entry.to_features(reader.read_video(video.entry.key, 0, video.listed.num_steps))
+
+    @contextmanager
+    def _open(self, video: ShardVideo) -> Iterator[ShardReader]:
+        format = self._dataset.format if video.is_packed else UNPACKED_FORMAT
+        with _reporting_removal(video), closing(open_shard(self._storage, video.file, format)) as reader:
+            if video.entry.id not in reader.index:  # a substring search is faster than parsing the index again
+                raise _ConcurrentChangeError(f"{video.file} was rewritten while it was being packed")
+            yield reader
 
     def _find_stale_shards(
         self, outdated: Collection[str] = (), dropped: Collection[str] = ()
@@ -231,6 +344,7 @@ class Packer:
         """Write a shard that replaces `file` and has only the `kept` videos. The caller removes the old file."""
         if kept:
             self._write_shard(kept, sum(video.entry.max_bytes for video in kept), replaces=[file])
+            self._commit()
         else:
             self._commit(without=file)
 
@@ -241,6 +355,14 @@ class Packer:
             log.warning("%s", error)
             return False
         return True
+
+
+@contextmanager
+def _reporting_removal(video: ShardVideo) -> Iterator[None]:
+    try:
+        yield
+    except FileNotFoundError:
+        raise _ConcurrentChangeError(f"{video.file} was removed while it was being packed") from None
 
 
 class BackgroundPacker:
@@ -269,7 +391,7 @@ class BackgroundPacker:
             self._thread.start()
 
     def finish(self) -> None:
-        """Pack the remaining videos, waiting for other processes that are packing."""
+        """Pack the remaining videos, waiting for other processes that are packing. Raises WriteError."""
         if self._thread is not None:
             self._thread.join()
         self._pack(everything=True)
@@ -287,11 +409,18 @@ class BackgroundPacker:
             self._pack(everything=False)
 
     def _pack(self, *, everything: bool) -> None:
+        """Pack each dataset. Only the final call, with `everything`, fails the run: it retries the earlier calls."""
+        failure = None
         for folder, packer in self._packers.items():
             try:
                 self._pack_folder(packer, folder, everything=everything)
             except VideoFeaturesError as error:
-                log.warning("%s; the finished videos stay in the folder `unpacked`, and the next run packs them", error)
+                if everything and failure is None and not isinstance(error, _ConcurrentChangeError):
+                    failure = error
+                else:
+                    log.warning(to_message(error, hints=[UNPACKED_HINT]))
+        if failure is not None:
+            raise WriteError(failure, hints=[UNPACKED_HINT]) from failure
 
     def _pack_folder(self, packer: Packer, folder: str, *, everything: bool) -> None:
         if not packer.is_needed():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -13,8 +13,9 @@ import numpy.typing as npt
 
 from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, Prediction
 from ...results.predictions import load_predictions
+from ..checksums import checksum_features, checksum_texts
 from ..formats import VideoArrays
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OWN_CODE_RUNTIME, OutputMetadata, Provenance, SourceMetadata
 
 SHARD_INDEX_VERSION = 1
 OPTIONAL_FIELDS = ("predictions", "checksum", "texts_checksum")  # of `ShardEntry`; omitted from the JSON if None
@@ -63,8 +64,19 @@ class ShardEntry:
 
     @property
     def schema(self) -> str:
-        """A string that is equal for videos whose time steps have the same columns, dtype and shapes."""
-        return json.dumps([self.dtype, {key: shape[1:] for key, shape in self.metadata.shapes.items()}, self.has_texts])
+        """A string that is equal for videos whose time steps have the same columns, shapes and setting `dtype`."""
+        step_shapes = {key: shape[1:] for key, shape in self.metadata.shapes.items()}
+        return json.dumps([self.dtype, step_shapes, self.has_texts], sort_keys=True)
+
+    @property
+    def may_vary_in_type(self) -> bool:
+        """Whether the model is a user's own, which may return integers for one video and floats for another."""
+        return bool(self.metadata.provenance.signatures) or OWN_CODE_RUNTIME in self.metadata.runtime.values()
+
+    @property
+    def fits_any_schema(self) -> bool:
+        """Whether the video has no time steps, so that its shapes and types say nothing about the model."""
+        return self.may_vary_in_type and not self.metadata.num_steps
 
     @property
     def max_bytes(self) -> int:
@@ -74,6 +86,21 @@ class ShardEntry:
     @property
     def parsed_predictions(self) -> dict[str, list[Prediction]] | None:
         return None if self.predictions is None else load_predictions(self.predictions)
+
+    def has_values_of(self, metadata: OutputMetadata) -> bool:
+        """Like `describes_same_values`, but packing may have given a video without time steps its table's shapes."""
+        if self.fits_any_schema and not metadata.num_steps:
+            metadata = replace(metadata, shapes=self.metadata.shapes)
+        return metadata.describes_same_values(self.metadata)
+
+    def with_arrays_of(self, features: Features) -> ShardEntry:
+        """Return the entry with the shapes and checksums of these features."""
+        return replace(
+            self,
+            metadata=replace(self.metadata, shapes={key: list(shape) for key, shape in features.shapes.items()}),
+            checksum=checksum_features(features, self.predictions),
+            texts_checksum=checksum_texts(features.texts),
+        )
 
     def to_features(self, arrays: Mapping[str, npt.NDArray[Any]]) -> Features:
         """Build features from the result of `ShardReader.read_video`. Raises ValueError or KeyError on a mismatch."""

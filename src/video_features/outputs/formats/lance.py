@@ -66,6 +66,12 @@ def commit(files: Sequence[str]) -> None:
         dataset = lance.write_dataset(make_empty_table(schema), root, storage_options=STORAGE_OPTIONS)
     fragment_ids = {fragment.metadata.files[0].path: fragment.fragment_id for fragment in dataset.get_fragments()}
     names = [file.rpartition("/")[2] for file in files]
+    if fragment_ids.keys().isdisjoint(names):  # all shards are new, so their column types may have been promoted
+        schema = LanceFileReader(files[0], STORAGE_OPTIONS).metadata().schema
+        if schema != dataset.schema:
+            empty = make_empty_table(schema)
+            dataset = lance.write_dataset(empty, root, mode="overwrite", storage_options=STORAGE_OPTIONS)
+            fragment_ids = {}
     added = []
     for name in names:
         if name not in fragment_ids:

@@ -83,6 +83,9 @@ class SafetensorsReader(ShardReader):
         self.index: str = metadata[INDEX_KEY] if index_array is None else self._read(**index_array).tobytes().decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
+        if not count:
+            described = self._videos[name].items()
+            return {key: np.empty((0, *array["shape"][1:]), DTYPES[array["dtype"]]) for key, array in described}
         arrays = {key: self._read(**array) for key, array in self._videos[name].items()}
         if TEXTS_KEY in arrays and arrays[TEXTS_KEY].dtype == np.uint8:  # a model's output may have this name
             arrays[TEXTS_KEY] = np.array(json.loads(arrays[TEXTS_KEY].tobytes()), object)
