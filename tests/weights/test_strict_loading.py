@@ -63,3 +63,14 @@ def test_renamed_keys_and_aliases_may_lack_the_counter_too():
     state["weight"] = state.pop("module.weight")
     with pytest.raises(WeightsError, match=r"missing: module\.weight; unexpected: .*weight"):
         load_state_dict_strict(model, state, Path("model.pt"), **options)
+
+
+@pytest.mark.filterwarnings("ignore:Sparse CSR tensor support is in beta")
+@pytest.mark.parametrize("layout", [torch.sparse_coo, torch.sparse_csr], ids=str)
+@pytest.mark.parametrize("persistent", [False, True])
+def test_model_with_a_sparse_buffer_loads(layout, persistent):
+    saved, model = build(), build()
+    for module in (saved, model):
+        module.register_buffer("adjacency", torch.eye(3).to_sparse(layout=layout), persistent=persistent)
+    load_state_dict_strict(model, saved.state_dict(), Path("graph.pt"))
+    assert torch.equal(model[0].weight, saved[0].weight)

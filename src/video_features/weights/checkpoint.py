@@ -107,6 +107,7 @@ def check_finite(state: Mapping[str, torch.Tensor], path: Path) -> None:
 def _is_finite(tensor: torch.Tensor) -> bool:
     import torch
 
+    tensor = _get_stored_values(tensor)
     if tensor.is_meta or not (tensor.is_floating_point() or tensor.is_complex()) or not tensor.numel():
         return True
     if tensor.is_complex():
@@ -119,7 +120,16 @@ def _is_finite(tensor: torch.Tensor) -> bool:
 
 def _is_mask(buffer: torch.Tensor) -> bool:
     """Whether a model is built with infinity in this buffer, as in a causal mask."""
-    return not _is_finite(buffer) and not buffer.isnan().any()
+    return not _is_finite(buffer) and not _get_stored_values(buffer).isnan().any()
+
+
+def _get_stored_values(tensor: torch.Tensor) -> torch.Tensor:
+    """Return the entries of a sparse tensor, which supports few reductions, or a dense tensor unchanged."""
+    import torch
+
+    if tensor.layout == torch.strided or tensor.is_meta:
+        return tensor
+    return tensor.to_sparse_coo().coalesce().values()  # type: ignore[no-untyped-call]
 
 
 @legacy_fields({"networks": "models"})
