@@ -98,3 +98,15 @@ def test_plot_belongs_to_pyplot() -> None:
     figure = vf.Features({"net": np.eye(3)}, np.arange(3.0), np.arange(1.0, 4), fps=1).plot()
     assert pyplot.gcf() is figure
     pyplot.close(figure)
+
+
+def test_plots_in_a_loop_close_the_oldest_plots_but_not_the_users_figure() -> None:
+    from matplotlib import pyplot
+
+    features = vf.Features({"net": np.eye(3)}, np.arange(3.0), np.arange(1.0, 4), fps=1)
+    pyplot.close("all")
+    own = pyplot.figure()
+    with pyplot.rc_context({"figure.max_open_warning": 3}):
+        plots = [features.plot() for _ in range(4)]
+    assert [pyplot.figure(number) for number in pyplot.get_fignums()] == [own, *plots[2:]]
+    pyplot.close("all")

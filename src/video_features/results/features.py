@@ -365,6 +365,7 @@ class Features(Generic[Array]):
         With predictions, each top class gets a heat map row. For optical flow, a curve shows the mean magnitude in
         pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
         The figure belongs to pyplot: `plt.show()` shows it, and `plt.close(figure)` frees it.
+        Once 20 figures are open (`figure.max_open_warning`), each new plot closes the oldest plot.
 
         Raises:
             ValueError: There are no time steps.

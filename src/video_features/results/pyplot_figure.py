@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from matplotlib import pyplot
+from matplotlib._pylab_helpers import Gcf
 from matplotlib.figure import Figure
 
 
@@ -16,4 +17,14 @@ class _DisplayedOnce(Figure):
 
 
 def create_pyplot_figure(**options: Any) -> Figure:
+    _close_oldest_at_limit()
     return pyplot.figure(FigureClass=_DisplayedOnce, **options)
+
+
+def _close_oldest_at_limit() -> None:
+    """Keep a loop over a dataset from filling pyplot with figures. The user's own figures stay open."""
+    figures = [manager.canvas.figure for manager in Gcf.get_all_fig_managers()]  # the least recently used first
+    closable = [figure for figure in figures if isinstance(figure, _DisplayedOnce)]
+    limit = pyplot.rcParams["figure.max_open_warning"]
+    if closable and 0 < limit <= len(figures):
+        pyplot.close(closable[0])
