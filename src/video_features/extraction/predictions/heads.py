@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from typing import Any
+
 import torch
 from torch import Tensor, nn
 
@@ -29,11 +32,21 @@ class WithHead(nn.Module):
 
     def forward(self, batch: Tensor) -> tuple[Tensor, Tensor | None]:
         if isinstance(batch, Tensor) and batch.dtype == torch.float64:  # as from `frame / 255` in NumPy
-            dtypes = {tensor.dtype for tensor in self.state_dict().values()}
-            if torch.float32 in dtypes and torch.float64 not in dtypes:
-                batch = batch.float()
-        features = self.trunk(batch)
+            features = self._run_on_float64(batch)
+        else:
+            features = self.trunk(batch)
         return features, None if self.head is None else self.head(features)
+
+    def _run_on_float64(self, batch: Tensor) -> Any:
+        """Give float32 to a trunk with float32 weights, unless the trunk rejects that dtype."""
+        dtypes = {tensor.dtype for tensor in self.state_dict().values()}
+        if torch.float32 in dtypes and torch.float64 not in dtypes:
+            try:
+                return self.trunk(batch.float())
+            except RuntimeError as error:  # a float64 constant need not be in the state dict
+                if not re.search("double|float64|dtype", str(error), re.IGNORECASE):
+                    raise
+        return self.trunk(batch)
 
 
 class TwoPassClassifier(nn.Module):
