@@ -17,6 +17,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+# An attribute of a log record. If it is true, a worker does not forward the record, since the parent logs the same.
+LOGGED_BY_PARENT = "is_logged_by_parent"
+
 # {setting: its keyword and option}. Config files and metadata use the settings' own names, which work everywhere.
 ALIASES = {
     "output_path": "output",

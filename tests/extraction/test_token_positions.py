@@ -1,5 +1,8 @@
 """Which tensor of a user's module is saved, and where its tokens lie, against direct calls of the module."""
 
+import re
+import wave
+
 import numpy as np
 import pytest
 import torch
@@ -107,13 +110,150 @@ def test_last_feature_map_is_what_enters_the_pooling(name, runtime, caplog):
     gem = Apply(lambda _, x: x.pow(2).mean((2, 3)).sqrt())
     model = make_model(Apply(POOLINGS[name], gem=gem, attention=Apply(pool_by_attention, linear=nn.Linear(6, 1))))
     assert_close(embed(model, pool="tokens", runtime=runtime), model[0](to_pixels()).tanh().permute(0, 2, 3, 1))
+    (warning,) = caplog.messages
+    assert "nn.Identity" in warning  # no submodule returns the result of tanh
+
+
+def list_suggested_modules(caplog):
+    (warning,) = caplog.messages
+    caplog.clear()
+    return re.findall(r'modules="(.+?)"', warning)
+
+
+def test_class_scores_taken_as_the_map_are_reported_once_for_all_sizes(caplog):
+    def forward(self, clips):  # as in TSN
+        vectors = self.cnn(clips.transpose(1, 2).flatten(0, 1)).mean((2, 3))
+        return self.fc(vectors).view(len(clips), 2, 5).mean(1)
+
+    model = Apply(forward, cnn=make_model(), fc=nn.Linear(6, 5))
+    scores = model(to_pixels().unflatten(0, (2, 2)).transpose(1, 2))
+    assert_close(embed(model, stack_size=2, pool="mean"), scores)
+    assert "the output of fc, which has the shape (2, 5)" in caplog.text
+    assert "some of cnn" in caplog.text
+    assert list_suggested_modules(caplog) == ["fc"]
+    assert_close(embed(model, stack_size=2, pool="mean", modules="fc"), scores)
     assert not caplog.text
 
 
-def test_two_pooled_maps_are_reported(caplog):
-    model = Apply(lambda self, x: self.a(x).mean((2, 3)) + self.b(x).mean((2, 3)), a=make_model(), b=make_model())
+@pytest.mark.parametrize("join", [lambda a, b: a + b, lambda a, b: {"b": b, "a": a}], ids=["sum", "dictionary"])
+def test_warning_says_how_to_save_both_streams(join, caplog):
+    model = Apply(lambda self, x: join(self.a(x).mean((2, 3)), self.b(x).mean((2, 3))), a=make_model(), b=make_model())
     assert_close(embed(model, pool="mean"), model.b(to_pixels()).mean((2, 3)))
-    assert "no single map" in caplog.text
+    assert list_suggested_modules(caplog) == ["b.0", "b.0,a.0"]
+    values = load(model, modules="b.0,a.0", device="cpu").extract(WIDE, source_fps=1).values
+    assert_close(values["a.0"], model.a(to_pixels()).mean((2, 3)))
+
+
+def test_last_hidden_state_is_a_declared_map(caplog):
+    model = make_model(Apply(lambda _, x: {"last_hidden_state": to_tokens(x), "pooler_output": x.amax((2, 3))}))
+    assert_close(embed(model, pool="mean"), model[0](to_pixels()).mean((2, 3)))
+    assert not caplog.text
+
+
+@pytest.mark.slow
+def test_guess_is_reported_once_in_each_run_with_workers(tmp_path, caplog):
+    model = make_model(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+    np.save(tmp_path / "wide.npy", WIDE)
+    np.save(tmp_path / "upright.npy", UPRIGHT)
+    settings = {"pool": "mean", "source_fps": 1, "devices": ["cpu", "cpu"], "runtime": "torch"}
+    for status in ("done", "skipped"):
+        outcomes = extract(sorted(tmp_path.glob("*.npy")), model, output=tmp_path / "out", **settings)
+        assert [outcome.status for outcome in outcomes] == [status, status]
+        assert list_suggested_modules(caplog) == ["0"]
+
+
+@pytest.mark.parametrize("pool", [lambda x: x.mean((2, 3)), lambda x: x.mean(3).mean(2)], ids=["one mean", "two means"])
+def test_function_whose_calls_change_between_passes_is_refused(pool):
+    def forward(self, x):
+        if self.offset is None:
+            self.offset = torch.ones(2).mean()
+        return pool(self.cnn(x) + self.offset)
+
+    with pytest.raises(SettingsError, match=r"change between forward passes.*modules"):
+        embed(Apply(forward, cnn=make_model(), offset=None), pool="mean")
+
+
+def test_submodule_that_gets_chunks_of_the_batch_needs_batches_of_one():
+    model = Apply(lambda self, x: torch.cat([self.cnn(chunk) for chunk in x.split(2)]), cnn=make_model())
+    with pytest.raises(SettingsError, match="batch_size=1"):
+        embed(model, modules="cnn")
+    features = load(model, modules="cnn", batch_size=1, device="cpu").extract(WIDE, source_fps=1)
+    assert_close(features.embeddings, model(to_pixels()).mean((2, 3)))
+
+
+@torch.library.custom_op("token_positions::mirror", mutates_args=())
+def mirror(maps: torch.Tensor) -> torch.Tensor:
+    return maps.flip(3)
+
+
+def convolve_rows(self, x):
+    rows = self.conv(x.transpose(1, 2).flatten(0, 1))  # (B · h, C, w / 2)
+    return rows.transpose(1, 2).reshape(len(x), -1, 6)
+
+
+def pool_windows(self, x):
+    windows = torch.stack(x.chunk(2, dim=2), dim=1).flatten(0, 1)  # (B · 2, C, h / 2, w)
+    return to_tokens(nn.functional.max_pool2d(windows, 2)).reshape(len(x), -1, 6)
+
+
+NOT_UNDERSTOOD = {
+    "custom operator": lambda _, x: to_tokens(mirror(x)),
+    "half of the tokens": lambda _, x: to_tokens(torch.cat([x[:, :, :2], mirror(x[:, :, 2:])], 2)),
+    "rows in the batch": convolve_rows,
+    "windows in the batch": pool_windows,
+}
+
+
+@pytest.mark.parametrize("name", NOT_UNDERSTOOD)
+def test_operator_that_is_not_understood_makes_positions_unknown(name, caplog):
+    model = make_model(Apply(NOT_UNDERSTOOD[name], conv=nn.Conv1d(6, 6, 2, 2)), nn.Linear(6, 7))
+    with pytest.raises(SettingsError, match=r"positions .* are unknown"):
+        embed(model, modules="2", pool="tokens", token_grid=2)
+    assert_close(embed(model, modules="2"), model(to_pixels()).mean(1))
+    assert "no known positions" in caplog.text
+
+
+def test_activations_and_normalizations_keep_positions(caplog):
+    activations = [nn.ReLU6, nn.LeakyReLU, nn.RReLU, nn.CELU, nn.SiLU, nn.Mish, nn.Hardswish, nn.Hardsigmoid]
+    layers = [activation(inplace=inplace) for activation in activations for inplace in (False, True)]
+    layers += [nn.GELU(), nn.PReLU(), nn.Softplus(), nn.Softsign(), nn.LogSigmoid(), nn.Softshrink(0.1), nn.Softmax(1)]
+    model = make_model(nn.BatchNorm2d(6), nn.InstanceNorm2d(6), nn.GroupNorm(2, 6), nn.RMSNorm(6), *layers)
+    assert_close(embed(model, modules=str(len(model) - 1), pool="tokens"), model(to_pixels()).permute(0, 2, 3, 1))
+    assert not caplog.text
+
+
+@pytest.mark.filterwarnings("ignore:.*Overriding a previously registered kernel")
+def test_linear_with_its_own_kernel_as_on_mps_keeps_positions():
+    model = make_model(Apply(ARRANGEMENTS["reversed"]), nn.Linear(6, 7))
+    expected = model[2](model[0](to_pixels()).permute(0, 2, 3, 1))
+    with torch.library._scoped_library("aten", "IMPL") as library:
+        library.impl("linear", lambda inputs, weight, bias: inputs @ weight.t() + bias, "CPU")
+        assert_close(embed(model, modules="2", pool="tokens"), expected)
+
+
+def stft(samples):
+    return torch.stft(samples, 64, 32, window=torch.hann_window(64), return_complex=True)
+
+
+SPECTROGRAMS = {  # with their time axis
+    "magnitude": (lambda _, x: stft(x).abs(), 2),
+    "real and imaginary parts": (lambda _, x: stft(x).real ** 2 + stft(x).imag ** 2, 2),
+    "filter bank": (lambda _, x: (stft(x).abs().transpose(1, 2) @ torch.eye(33, 5)).log1p(), 1),
+    "framed fft": (lambda _, x: torch.fft.rfft(x.unfold(1, 64, 32)).abs(), 1),
+}
+
+
+@pytest.mark.parametrize("name", SPECTROGRAMS)
+def test_spectrogram_is_averaged_over_time(name, tmp_path, caplog):
+    function, time_axis = SPECTROGRAMS[name]
+    samples = np.random.default_rng(0).integers(-3000, 3000, 2000, np.int16)
+    with wave.open(str(tmp_path / "a.wav"), "wb") as file:
+        file.setparams((1, 2, 2000, 0, "NONE", ""))
+        file.writeframes(samples.tobytes())
+    model = nn.Sequential(Apply(function))
+    features = load(model, sample_rate=2000, modules="0", device="cpu").extract(tmp_path / "a.wav")
+    assert_close(features.embeddings, model(torch.tensor(samples)[None] / 32768).mean(time_axis))
+    assert not caplog.text
 
 
 @pytest.mark.parametrize("layer", [nn.LSTM, nn.GRU])

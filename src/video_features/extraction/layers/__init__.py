@@ -5,7 +5,7 @@
     tracing.py           the passes of the probe that find the selected tensors and their layout
     final_pooling.py     which tensor is the last feature map
     positions.py         where a token lies in the frame
-    pooling.py           the forward pass that collects and pools the tensors
+    token_pooling.py     the forward pass that collects and pools the tensors
 
 The first two do not import PyTorch.
 """

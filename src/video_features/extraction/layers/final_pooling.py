@@ -4,12 +4,14 @@ A pooling is a function whose result has fewer axes of positions than its argume
 
     x.mean((2, 3)), x[:, 0], x.flatten(1)    the map is x
     attention, a weighted sum, GeM           the map is the input of the submodule that does this
+
+This is a guess unless the model's library declares the map: a model may also pool class scores.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -35,13 +37,19 @@ class FeatureMap:
 
     Attributes:
         taps: The places where the tensor can be read, the best place first.
+        shape: The shape of the tensor for a batch of one input.
+        is_declared: Whether timm or transformers defines the tensor as a model's final features.
         is_certain: False if the tensor may be an intermediate result of the pooling.
         step: The number of function calls up to the pooling, which orders the maps of a pass.
+        tracked_call: Which call of the pooling function this is, among the calls that depend on the input.
     """
 
     taps: tuple[Tap, ...]
+    shape: tuple[int, ...]
+    is_declared: bool = False
     is_certain: bool = True
     step: int = 0
+    tracked_call: int = 0
 
 
 @dataclass
@@ -52,39 +60,68 @@ class _History:
         pooled_maps: The feature maps from whose pooling the values derive.
         is_just_pooled: Whether the values are the direct result of a pooling.
         is_power: Whether the values are the direct result of one of `POWER_FUNCTIONS`.
+        is_declared: Whether the values are the result of timm's `forward_features`.
     """
 
     pooled_maps: frozenset[FeatureMap] = frozenset()
     is_just_pooled: bool = False
     is_power: bool = False
+    is_declared: bool = False
     returned_by: dict[str, torch.Size] = field(default_factory=dict)  # submodules, with the shape of their output
 
 
-class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
+class CallCounter(PositionTracker):  # type: ignore[no-untyped-call]
+    """Also counts, by function, the calls whose arguments depend on the input."""
+
+    def __init__(self, model: nn.Module, batch: Any) -> None:
+        super().__init__(model, batch)
+        self.tracked_calls: Counter[str] = Counter()
+
+    def on_function(self, name: str, arguments: Sequence[Tensor], result: Any) -> None:
+        if any(map(self.is_tracked, arguments)):
+            self.tracked_calls[name] += 1
+
+
+class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
     def __init__(self, model: nn.Module, batch: Any) -> None:
         super().__init__(model, batch)
         self._run_model = partial(model, batch)
         self._histories: WeakKeyDictionary[Any, _History] = WeakKeyDictionary()
         self._function_calls: Counter[str] = Counter()
-        self._declared_taps: tuple[Tap, ...] = ()
+        self._timm_maps: dict[nn.Module, FeatureMap] = {}
 
     def find_maps(self, modules: dict[str, nn.Module], original: nn.Module) -> list[FeatureMap]:
-        """Run the model, and return the maps behind its output. `original` is the model without our wrappers."""
+        """Run the model, and return the maps behind its outputs. The last map of the first output comes first.
+
+        `original` is the model without our wrappers.
+        """
         with ExitStack() as stack:
             for path, module in modules.items():
                 stack.enter_context(module.register_forward_hook(partial(self._on_module, path), with_kwargs=True))
-            if hasattr(type(original), "forward_head") and "forward_head" not in vars(original):
-                vars(original)["forward_head"] = partial(self._on_timm_head, original.forward_head)
-                stack.callback(vars(original).pop, "forward_head")
+                if hasattr(type(module), "forward_head") and "forward_head" not in vars(module):
+                    vars(module)["forward_head"] = partial(self._on_timm_head, module, module.forward_head)
+                    stack.callback(vars(module).pop, "forward_head")
             with self.tracking():
-                output = get_first_tensor(self._run_model())
-        if self._declared_taps:
-            return [FeatureMap(self._declared_taps)]
-        if output is None:
+                features, _ = self._run_model()
+        if original in self._timm_maps and self._timm_maps[original].taps:
+            return [self._timm_maps[original]]
+        first = get_first_tensor(features)
+        maps = [] if first is None else self._list_maps(first, Tap("output", ""))
+        if not maps:
             return []
+        if isinstance(features, Mapping) and features.get("last_hidden_state") is first:
+            return [replace(maps[0], is_declared=True)]
+        for output in list_tensors(features):
+            if output is not first and self.is_tracked(output):
+                maps += self._list_maps(output)
+        return maps
+
+    def _list_maps(self, output: Tensor, *own_taps: Tap) -> list[FeatureMap]:
+        """Return the maps that were pooled into an output, the latest first. An output with positions is a map."""
+        history = self._get_history(output)
         if self._count_position_axes(output):
-            return [FeatureMap((Tap("output", ""),))]
-        return sorted(self._get_history(output).pooled_maps, key=lambda found: found.step)
+            return [FeatureMap((*own_taps, *self._list_sources(output)), output.shape, history.is_declared)]
+        return sorted(history.pooled_maps, key=lambda found: found.step, reverse=True)
 
     def on_write(self, result: Tensor, operands: Sequence[Tensor]) -> None:
         maps = frozenset(found for operand in operands for found in self._get_history(operand).pooled_maps)
@@ -92,6 +129,7 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
 
     def on_function(self, name: str, arguments: Sequence[Tensor], result: Any) -> None:
         """If the function pools its argument, record in the result's history which feature map was pooled."""
+        super().on_function(name, arguments, result)
         self._function_calls[name] += 1
         operands = list(filter(self.is_tracked, arguments))
         output = get_first_tensor(result)
@@ -121,7 +159,14 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
         taps = self._list_sources(feature_map)
         if feature_map is get_largest_tensor(arguments):  # a tap on a function reads its largest argument
             taps += (Tap("function", function, self._function_calls[function]),)
-        return FeatureMap(taps, is_certain, self._function_calls.total())
+        return FeatureMap(
+            taps,
+            feature_map.shape,
+            is_declared=self._get_history(feature_map).is_declared,
+            is_certain=is_certain,
+            step=self._function_calls.total(),
+            tracked_call=self.tracked_calls[function],
+        )
 
     def _on_module(self, path: str, module: nn.Module, args: Any, kwargs: Any, result: Any) -> None:
         """Record that a submodule has returned a tensor. If it is a pooling layer, its input is the feature map."""
@@ -142,13 +187,15 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
             was_pooled_inside = latest not in self._get_history(argument).pooled_maps
             if was_pooled_inside and is_pooling_layer and self._is_pooling(argument, output):
                 taps = (*self._list_sources(argument), Tap("input", path))
-                history.pooled_maps = frozenset([replace(latest, taps=taps, is_certain=True)])
+                is_declared = self._get_history(argument).is_declared
+                history.pooled_maps = frozenset([FeatureMap(taps, argument.shape, is_declared, step=latest.step)])
 
-    def _on_timm_head(self, forward_head: Any, features: Any, *args: Any, **kwargs: Any) -> Any:
+    def _on_timm_head(self, model: nn.Module, forward_head: Any, features: Any, *args: Any, **kwargs: Any) -> Any:
         """timm's models pass the result of `forward_features` to this method."""
         with self.paused():
             if isinstance(features, Tensor) and self._count_position_axes(features):
-                self._declared_taps = self._list_sources(features)
+                self._get_history(features).is_declared = True
+                self._timm_maps[model] = FeatureMap(self._list_sources(features), features.shape, is_declared=True)
         return forward_head(features, *args, **kwargs)
 
     def _get_history(self, tensor: Tensor) -> _History:
@@ -172,4 +219,6 @@ class PoolingFinder(PositionTracker):  # type: ignore[no-untyped-call]
         if count_long_axes(tensor.shape) < 2:
             return 0
         labels = self.get_labels(tensor)
-        return max(1, self.count_grid_axes(labels[:, 0] if tensor.dim() == 2 else labels))
+        positions = self._list_positions(labels[:, 0] if tensor.dim() == 2 else labels)
+        num_varying_axes = sum(int(values.min() < values.max()) for values in self._to_coordinates(positions))
+        return max(1, num_varying_axes)

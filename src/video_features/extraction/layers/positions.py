@@ -26,24 +26,30 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils._pytree import tree_map_only
 
-from ...runtimes.base import Array, iter_leaves, map_leaves
+from ...runtimes.base import Array, iter_leaves
 from .selection import TokenLayout
 from .token_pooling import FunctionInterceptor, list_tensors
 
 log = logging.getLogger(__name__)
 
-# These two labels are greater than all positions, because a reduction keeps the lowest label.
+# These labels are greater than all positions, because a reduction keeps the lowest label.
 CLASS_TOKEN = 2**30
-NOWHERE = CLASS_TOKEN + 1  # padding, registers, and values whose position is lost
+LOST = CLASS_TOKEN + 1  # the result of an operator that is not understood
+NOWHERE = CLASS_TOKEN + 2  # padding and registers
 CLASS_TOKEN_NAME = re.compile(r"(cls|class)_?(tok|emb)|\bcls$")  # of a parameter
 MAX_INPUT_CHANNELS = 4
 
-# ATen's operators. Any other operator keeps the labels of an operand that has the shape of its result.
-GRID_OPERATORS = re.compile(r"convolution|pool\dd|upsample|pixel_(un)?shuffle|grid_sampler|col2im")
+# ATen's operators. Any other operator loses the positions, unless PyTorch tags it as pointwise.
+GRID_OPERATORS = re.compile(r"convolution|conv\dd|pool\dd|upsample|pixel_(un)?shuffle|grid_sampler|col2im")
+KEEPING_OPERATORS = re.compile(
+    r"(batch|layer|group|rms)_norm|softmax|scaled_dot_product|dropout|channel_shuffle|quantize|elu(_|$)|sigmoid"
+    r"|multi_head_attention|transformer_encoder_layer|(lstm|gru)_cell|shrink|^(complex|polar)$"
+    r"|^(hardswish|hardtanh|silu|mish|softplus|threshold|clone|_to_copy|(masked_)?fill|zero|cumsum|tril|triu|abs)$"
+)
 COPYING_OPERATORS = ("cat", "stack", "copy", "constant_pad_nd", "im2col")
 MOVING_OPERATORS = ("flip", "roll", "rot90", "repeat", "index", "_unsafe_index", "index_select", "gather")
-REORDERING_OPERATORS = re.compile(r"sort|topk|scatter|index_(put|add|copy)|fft")
 MATRIX_PRODUCTS = ("mm", "bmm", "addmm", "baddbmm")
 REDUCTIONS = ("mean", "sum", "amax", "amin", "max", "min", "std", "var", "logsumexp")
 RECURRENT_FUNCTIONS = ("lstm", "gru", "rnn_tanh", "rnn_relu")
@@ -95,7 +101,7 @@ class PositionTracker(TorchDispatchMode):
 
     @contextmanager
     def tracking(self) -> Iterator[None]:
-        # In inference mode, composite operators such as `linear` would not be decomposed.
+        # In inference mode, composite operators such as `matmul` would not be decomposed.
         with torch.inference_mode(False), torch.no_grad(), FunctionInterceptor(self._intercept), self:
             yield
 
@@ -109,18 +115,15 @@ class PositionTracker(TorchDispatchMode):
 
     def is_tracked(self, tensor: Tensor) -> bool:
         stored = self._storages.get(tensor.untyped_storage()) if tensor.layout == torch.strided else None
-        return stored is not None and stored.element_size == tensor.element_size()
+        return stored is not None and stored.element_size == tensor.dtype.to_real().itemsize
 
     def get_labels(self, tensor: Tensor) -> Tensor:
         if not self.is_tracked(tensor):
             return _fill((), NOWHERE).expand(tensor.shape)
         labels = self._storages[tensor.untyped_storage()].labels
+        if tensor.is_complex():  # the real and the imaginary part each have a label
+            labels = labels[::2].contiguous()
         return labels.as_strided(tensor.shape, tensor.stride(), tensor.storage_offset())
-
-    def count_grid_axes(self, labels: Tensor) -> int:
-        """Return along how many axes of their grid the labels differ."""
-        coordinates = self._to_coordinates(self._list_positions(labels))
-        return sum(int(values.min() < values.max()) for values in coordinates)
 
     def find_layout(self, tensor: Tensor, batch_axis: int = 0) -> TokenLayout:
         """Return how to read a tensor of this pass as tokens."""
@@ -173,12 +176,8 @@ class PositionTracker(TorchDispatchMode):
             return replace(unchanged, class_tokens=class_tokens, unknown="positions")
         grid = _drop_pooled_axes(sizes, self._find_grid(positions[0]).shape)
         is_in_order = np.array_equal(order, np.arange(num_extra_tokens, len(tokens)))
-        if num_extra_tokens == 0:
-            num_own_axes = count_long_axes(unchanged.grid)
-            if is_in_order and num_own_axes >= count_long_axes(grid):
-                return unchanged  # the tensor is already arranged as a grid
-            if count_long_axes(sizes[1:]) < 2 and num_own_axes > 2:
-                return unchanged  # a convolution over time has had the rows and columns in its batch
+        if num_extra_tokens == 0 and is_in_order and count_long_axes(unchanged.grid) >= count_long_axes(grid):
+            return unchanged  # the tensor is already arranged as a grid
         layout = replace(unchanged, grid=grid, class_tokens=class_tokens, other_tokens=other_tokens)
         if is_in_order:
             return replace(layout, start=num_extra_tokens)
@@ -192,7 +191,7 @@ class PositionTracker(TorchDispatchMode):
 
     def _to_coordinates(self, positions: Array) -> Sequence[Array]:
         """Return the index of ascending positions on each axis of their grid, or nothing if they share no grid."""
-        if len(positions) == 0:
+        if len(positions) == 0 or positions[-1] == LOST:
             return ()
         grid = self._find_grid(positions[0])
         return np.unravel_index(positions - grid.start, grid.shape) if positions[-1] < grid.stop else ()
@@ -205,6 +204,8 @@ class PositionTracker(TorchDispatchMode):
         return self._grids[-1]
 
     def _set_labels(self, tensor: Tensor, labels: Tensor) -> None:
+        if tensor.is_complex():
+            tensor, labels = torch.view_as_real(tensor.resolve_conj()), labels.unsqueeze(-1)
         if not self.is_tracked(tensor):
             storage, element_size = tensor.untyped_storage(), tensor.element_size()
             empty = _fill((storage.nbytes() // element_size,), NOWHERE)
@@ -220,7 +221,7 @@ class PositionTracker(TorchDispatchMode):
         """Called when a function of PyTorch has returned to the model's code."""
 
     def _intercept(self, name: str, arguments: Sequence[Tensor], call: Callable[[], Any]) -> Any:
-        """Treat attention and recurrent layers as single operators, since their parts depend on the device."""
+        """Treat attention, recurrent layers and the STFT as single operators, whatever parts the device runs."""
         if self._is_paused:
             return call()
         if name == "scaled_dot_product_attention" or name in RECURRENT_FUNCTIONS:
@@ -230,6 +231,10 @@ class PositionTracker(TorchDispatchMode):
         else:
             result = call()
         with self.paused():
+            if name == "stft":  # like a convolution, it returns (N, frequencies, frames)
+                spectrum = result if result.is_complex() else torch.view_as_complex(result)
+                spectrum = spectrum.view(-1, *spectrum.shape[-2:])
+                self._set_labels(spectrum, self._number_grid(spectrum[:, 0].shape).unsqueeze(1))
             self.on_function(name, arguments, result)
         return result
 
@@ -240,11 +245,8 @@ class PositionTracker(TorchDispatchMode):
         if name in RECURRENT_FUNCTIONS:
             labels = self._label_grid(labels, labels.shape)
             self._latest_width = sequence.shape[-1]
-        for output in outputs:
-            if output is sequence:
-                self._set_labels(output, labels.unsqueeze(-1))
-            else:  # a final hidden state
-                self._set_labels(output, labels.min())
+        for output in outputs:  # the sequence, then any final hidden states
+            self._set_labels(output, labels.unsqueeze(-1) if output is sequence else labels.min())
             self.on_write(output, list(filter(self.is_tracked, arguments)))
 
     def __torch_dispatch__(self, operator: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
@@ -270,7 +272,7 @@ class PositionTracker(TorchDispatchMode):
                 self._set_labels(output, self._compute_labels(name, operator, args, operands, output))
             except (RuntimeError, TypeError, IndexError) as error:
                 log.debug("Positions are lost in %s: %s", operator, error)
-                self._set_labels(output, _fill((), NOWHERE))
+                self._set_labels(output, _fill((), LOST))
             self.on_write(output, operands)
 
     def _compute_labels(self, name: str, operator: Any, args: Any, operands: list[Tensor], output: Tensor) -> Any:
@@ -278,22 +280,21 @@ class PositionTracker(TorchDispatchMode):
         if GRID_OPERATORS.search(name):
             self._latest_width = output.shape[1]
             return self._label_grid(self.get_labels(args[0]).amin(1), (len(output), *output.shape[2:])).unsqueeze(1)
-        if name in MATRIX_PRODUCTS:
+        if name in MATRIX_PRODUCTS or name == "linear":  # MPS does not decompose `linear`
             self._latest_width = output.shape[-1]
-            return self._label_matrix_product(args[-2], args[-1])
+            left, right = (args[0], args[1].t()) if name == "linear" else args[-2:]
+            return self._label_matrix_product(left, right)
         if name in REDUCTIONS and len(args) > 1:
-            reduced_axes = args[1]
-            return self.get_labels(args[0]).amin(reduced_axes).reshape(output.shape)
+            return self.get_labels(args[0]).amin(dim=args[1]).reshape(output.shape)
+        if name.startswith("_fft"):
+            return self.get_labels(args[0]).amin(dim=args[1], keepdim=True)
         if name in COPYING_OPERATORS or name in MOVING_OPERATORS:
             return self._move_labels(name, operator, args)
-        if REORDERING_OPERATORS.search(name):  # the order may depend on the input
-            return _fill((), NOWHERE)
-        same_shape = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
-        if same_shape:
-            return self._merge_labels(same_shape)
-        if torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
-            return self._merge_labels(operands)
-        return _fill((), NOWHERE)
+        if torch.Tag.pointwise in operator.tags or KEEPING_OPERATORS.search(name):
+            same_shape = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
+            if same_shape or torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
+                return self._merge_labels(same_shape or operands)
+        return _fill((), LOST)
 
     def _label_matrix_product(self, left: Tensor, right: Tensor) -> Tensor:
         """A product keeps the positions of the left operand's rows, or else of the right operand's columns."""
@@ -315,20 +316,27 @@ class PositionTracker(TorchDispatchMode):
             return operator(self.get_labels(args[0]), args[1], NOWHERE)
         if name == "im2col":  # takes only floats, and pads with zeros
             return operator(self.get_labels(args[0]).double() - NOWHERE, *args[1:]) + NOWHERE
-        has_computed_indices = any(map(self.is_tracked, list_tensors(args[1:])))
-        if has_computed_indices:  # the order may depend on the input
-            return _fill((), NOWHERE)
-        return operator(self.get_labels(args[0]), *map_leaves(args[1:], _to_cpu))
+        if any(map(self.is_tracked, list_tensors(args[1:]))):  # the indices depend on the input
+            return _fill((), LOST)
+        return operator(self.get_labels(args[0]), *tree_map_only(Tensor, Tensor.cpu, args[1:]))
 
     def _label_grid(self, before: Tensor, shape: Sequence[int]) -> Tensor:
         """Number the positions of a layer's output, given the labels `before` the layer.
 
         A layer that keeps the shape, such as a convolution within a window, keeps the labels from an earlier layer.
+        Any other layer is understood only if its batch holds whole frames, and not windows or several sequences.
         """
-        if before.shape == shape and before.min() >= self._first_layer_label:
+        if before.min() >= self._first_layer_label:
             num_patches = int((before < CLASS_TOKEN).sum())
-            if num_patches and len(self._list_positions(before)) == num_patches:
+            if before.shape == shape and num_patches and len(self._list_positions(before)) == num_patches:
                 return before
+            corners = self._to_coordinates(self._list_positions(before.reshape(len(before), -1).amin(1)))
+            if len(corners) > 2 and (np.ptp(corners[-2]) or np.ptp(corners[-1])):  # in different rows or columns
+                return _fill(shape, LOST)
+        has_several_sequences = len(shape) == 2 and min(shape) > 1
+        return _fill(shape, LOST) if has_several_sequences else self._number_grid(shape)
+
+    def _number_grid(self, shape: Sequence[int]) -> Tensor:
         for grid in self._grids:  # parallel branches get the same labels
             if grid.shape == shape and grid.start >= self._first_layer_label:
                 return grid.make_labels()
@@ -345,14 +353,6 @@ class PositionTracker(TorchDispatchMode):
         if max(counts) <= 1:  # a class token that gathers patches, or a recurrent cell that takes its next input
             return max(candidates, key=lambda labels: int(labels.min()))
         return candidates[counts.index(max(counts))]
-
-
-def find_layouts(model: nn.Module, batch: Tensor, compute: Callable[[Tensor], Sequence[Tensor]]) -> list[TokenLayout]:
-    """Return the layout of each tensor that a library's function computes from a batch of one input."""
-    tracker = PositionTracker(model, batch)
-    with tracker.tracking():
-        outputs = compute(batch)
-    return [tracker.find_layout(output) for output in outputs]
 
 
 def count_long_axes(shape: Sequence[int]) -> int:
@@ -384,7 +384,3 @@ def _varies(labels: Tensor, axis: int) -> bool:
 
 def _is_expanded(tensor: Tensor) -> bool:
     return any(size > 1 and stride == 0 for size, stride in zip(tensor.shape, tensor.stride(), strict=True))
-
-
-def _to_cpu(value: Any) -> Any:
-    return value.cpu() if isinstance(value, Tensor) else value

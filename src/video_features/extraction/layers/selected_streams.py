@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from ..._utils.logs import PACKAGE
 from ...errors import SettingsError
-from ...messages import Hint, Message, to_message
+from ...messages import LOGGED_BY_PARENT, Message
 from ...runtimes.base import Array
 from ..extractor import Extractor
 from ..inference.fast_mode import FastChoices
@@ -22,6 +24,7 @@ from .selection import OutputSelection, TracedOutputs
 if TYPE_CHECKING:
     from torch import nn
 
+log = logging.getLogger(__name__)
 
 # The other arrays and columns that the output formats store beside the features.
 RESERVED_KEYS = (
@@ -72,6 +75,15 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         self._selection = selection
         self._key_prefix = f"{stream.key}_" if len(extractor.streams) > 1 else ""
         self._traces: list[TracedOutputs] = []  # by input size
+        has_built_in_settings = type(extractor.settings).__module__.startswith(f"{PACKAGE}.models.")
+        self._is_built_in = has_built_in_settings and not stream.vf_model_slot.is_custom
+        self._is_attached = False
+        self._reported_topics: set[str] = set()
+
+    def attach(self) -> Stream:
+        stream = super().attach()
+        self._is_attached = True
+        return stream
 
     def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, TracedOutputs]:
         from .token_pooling import SubmoduleReader
@@ -86,18 +98,29 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
 
     def report(self, result: ProbeResult[TracedOutputs]) -> None:
         super().report(result)
-        trace = result.details
-        self._traces.append(trace)
-        if not trace.is_certain:
-            cause = f"{self.stream.model} has no single map that is plainly pooled, so the last pooled tensor is saved"
-            self.warn_once(to_message(cause, hints=[Hint("to choose a tensor, give {modules}")]))
+        self._traces.append(result.details)
+
+    def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
+        trace = self.run(item_shape).details
+        self._warn_about_guesses(trace)
+        return self._with_shapes(stream, trace)
+
+    def _warn_about_guesses(self, trace: TracedOutputs) -> None:
+        guess = trace.guess
+        # The built-in families pool their features, and not class scores.
+        if guess is not None and (guess.is_ambiguous or not self._is_built_in):
+            warning = guess.describe(self.stream.model, trace.input_size[0])
+            self._warn_once_per_run(warning, topic=guess.place)  # the shapes in the text differ between input sizes
         for name, layout in zip(trace.names, trace.layouts, strict=True):
             doubt = self._selection.describe_doubt([layout], name)
             if doubt is not None:
-                self.warn_once(doubt)
+                self._warn_once_per_run(doubt, topic=doubt)
 
-    def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
-        return self._with_shapes(stream, self.run(item_shape).details)
+    def _warn_once_per_run(self, warning: Message, *, topic: str) -> None:
+        """Every process of a run attaches its own probe, so workers pass on only what they find after that."""
+        if topic not in self._reported_topics:
+            self._reported_topics.add(topic)
+            log.warning(warning, extra={LOGGED_BY_PARENT: not self._is_attached})
 
     def build_reader(self, checkpoint: Path) -> nn.Module:
         from .token_pooling import SubmoduleReader

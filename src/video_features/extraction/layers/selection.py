@@ -17,7 +17,7 @@ class ModelStructure:
 
     Attributes:
         feature_maps: The submodule whose output `pool` alone selects; or several, by the names of their arrays; or
-            `{}` if there is none. By default, the tensor that enters the final pooling.
+            `{}` if there is none. By default, the tensor that enters the final pooling, with a warning.
         published_name: Maps the name of a submodule to its name in the authors' code. `modules` accepts both.
         space_first: Has no effect, since the order of the tokens is traced.
         selects_layers: Whether the family's own model returns the selection, unless `modules` is set.
@@ -76,6 +76,43 @@ class TokenLayout:
 
 
 @dataclass(frozen=True)
+class GuessedMap:
+    """A tensor that was taken as the last feature map, although nobody declared it. The fields are JSON values.
+
+    Attributes:
+        place: Where the tensor is read, such as "the output of layer4".
+        shape: The tensor's shape for a batch of one input.
+        module: The value of `modules` that selects the same tensor. None if no submodule returns the tensor.
+        other_modules: The submodules whose maps also reach the model's outputs, as a second stream does.
+        candidates: The names of the main submodules, joined by commas.
+        is_ambiguous: Whether there are several maps, or the tensor may be an intermediate result of the pooling.
+    """
+
+    place: str
+    shape: Sequence[int]
+    module: str | None
+    other_modules: Sequence[str]
+    candidates: str
+    is_ambiguous: bool
+
+    def describe(self, model_name: str, input_shape: Sequence[int]) -> Message:
+        """Return the warning, with the values of `modules` that confirm or change the guess."""
+        reason = "has no single map that is plainly pooled" if self.is_ambiguous else "declares no feature map"
+        template = "{} {}, so {pool} takes {}, which has the shape {} for the input {}"
+        cause = Message(template, model_name, reason, self.place, tuple(self.shape), (1, *input_shape))
+        hints = []
+        if self.module is None:
+            hints.append(Hint("to confirm this, pass the tensor through an nn.Identity, and name that in {modules}"))
+        else:
+            hints.append(Hint("{modules} confirms this", modules=self.module))
+            if self.other_modules:
+                hints.append(Hint("{modules} also saves the other maps", modules=[self.module, *self.other_modules]))
+        if self.candidates:
+            hints.append(Hint("for another tensor, give {modules} with some of {}", self.candidates))
+        return to_message(cause, hints=hints)
+
+
+@dataclass(frozen=True)
 class TracedOutputs:
     """The name, the place and the layout of each selected tensor, for inputs of one size."""
 
@@ -83,13 +120,14 @@ class TracedOutputs:
     names: list[str]
     taps: list[Tap]
     layouts: list[TokenLayout]
-    is_certain: bool  # False if another tensor could be the last feature map
+    guess: GuessedMap | None  # None if the settings, the family or the model's library name the tensors
 
     @classmethod
     def from_json(cls, values: dict[str, Any]) -> TracedOutputs:
         taps = [Tap(*tap) for tap in values["taps"]]
         layouts = [TokenLayout(**layout) for layout in values["layouts"]]
-        return cls(values["input_size"], values["names"], taps, layouts, values["is_certain"])
+        guess = None if values["guess"] is None else GuessedMap(**values["guess"])
+        return cls(values["input_size"], values["names"], taps, layouts, guess)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,6 +14,7 @@ from torch.nn.functional import adaptive_avg_pool2d
 from torch.overrides import TorchFunctionMode
 
 from ...errors import SettingsError
+from ...messages import Hint
 from ...runtimes.base import iter_leaves
 from .selection import OutputSelection, Tap, TokenLayout, TracedOutputs
 
@@ -172,7 +173,28 @@ def capture_tensors(
         if any(tap.kind == "function" for tap in taps):
             hooks.enter_context(FunctionInterceptor(on_function))
         forward()
+    if len(captured) < len(taps):
+        raise changing_passes_error()
     return [captured[index] for index in range(len(taps))]
+
+
+def changing_passes_error() -> SettingsError:
+    return SettingsError(
+        "the model's operations change between forward passes, so the selected tensor cannot be found again",
+        hints=[Hint("give {modules} with a submodule that runs in every pass")],
+    )
+
+
+def _check_whole_batch(tensor: Tensor, layout: TokenLayout, batch: Any, name: str) -> None:
+    """Raise SettingsError if a tensor covers only a part of the batch, as in a model that works in chunks."""
+    if torch.compiler.is_compiling() or torch.jit.is_tracing():  # type: ignore[attr-defined, no-untyped-call]
+        return  # a comparison would fix the batch size of the graph
+    batch_size = len(next(iter_leaves(batch)))
+    if tensor.shape[layout.batch_axis] != batch_size * layout.fold:
+        raise SettingsError(
+            f"{name} returns the shape {tuple(tensor.shape)}, which does not match a batch of {batch_size}",
+            hints=[Hint("if the model splits its batch into chunks, give {batch_size}", batch_size=1)],
+        )
 
 
 class SubmoduleReader(nn.Module):
@@ -202,6 +224,7 @@ class SubmoduleReader(nn.Module):
             logits = second_output if self._predicts else None
 
         def pool(index: int, tensor: Tensor) -> Tensor:
+            _check_whole_batch(tensor, trace.layouts[index], batch, trace.names[index])
             return pool_tokens(read_tokens(tensor, trace.layouts[index], selection), selection).clone()
 
         pooled = capture_tensors(run_model, self.model, trace.taps, pool, stops_early=not self._predicts)

@@ -19,14 +19,16 @@ from torch import Tensor, nn
 
 from ...errors import SettingsError, format_exception, short_repr
 from ...messages import Hint, Message
-from .final_pooling import FeatureMap, PoolingFinder
+from .final_pooling import CallCounter, FeatureMap, PoolingFinder
 from .positions import PositionTracker
-from .selection import ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
-from .token_pooling import capture_tensors, describe_input_size, get_first_tensor
+from .selected_streams import RESERVED_KEYS
+from .selection import GuessedMap, ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
+from .token_pooling import capture_tensors, changing_passes_error, describe_input_size, get_first_tensor
 
 log = logging.getLogger(__name__)
 
 MAX_LISTED_MODULES = 60
+MAX_MODULES_IN_WARNING = 24
 
 
 class ModelTrace:
@@ -39,33 +41,60 @@ class ModelTrace:
         self._structure = structure
         self._counts: Counter[str] = Counter()  # the calls of each submodule, by its path in the model
         self._paths: dict[str, str] = {}  # of the submodules that run, by their names in the original model
+        self._shapes: dict[str, Sequence[int]] = {}  # of each submodule's output, by its path
         self._output_shape: Sequence[int] = ()
 
     def select(self, selection: OutputSelection) -> TracedOutputs:
         """Find where the selected tensors are, and their layouts. Raises SettingsError if the model has none."""
         is_named = selection.modules or selection.has_layers or self._structure.feature_maps is not None
         maps = self._record_calls(finds_maps=not is_named)
+        map_tap = self._choose_tap(maps[0]) if maps else None
+        taps = {}
+        guess = None
         if is_named:
             taps = {name: Tap("output", path) for name, path in self._find_named(selection).items()}
-            is_certain = True
-        else:
-            taps, is_certain = self._tap_last_map(maps)
+        elif map_tap is not None:
+            taps = {self._name: map_tap}
+            guess = self._describe_guess(map_tap, maps)
         if not taps:
             cause = Message("{}: {} has no final feature map", selection.setting, self._name)
             raise SettingsError(cause, hints=[self._suggest_modules()])
-        layouts = self._find_layouts(list(taps.values()))
+        layouts = self._find_layouts(list(taps.values()), maps)
         if selection.pool == "step":
             self._check_time_steps(dict(zip(taps, layouts, strict=True)))
         input_size = describe_input_size(self._make_batch(0))
-        return TracedOutputs(input_size, list(taps), list(taps.values()), layouts, is_certain)
+        return TracedOutputs(input_size, list(taps), list(taps.values()), layouts, guess)
 
-    def _tap_last_map(self, maps: Sequence[FeatureMap]) -> tuple[dict[str, Tap], bool]:
-        """Return where to read the last pooled map, by the model's name, and whether it is clearly the right map."""
-        candidates = [self._choose_tap(found) for found in maps]
-        if not candidates or candidates[-1] is None:
-            return {}, False
-        is_only_map = len(set(candidates)) == 1
-        return {self._name: candidates[-1]}, is_only_map and maps[-1].is_certain
+    def _describe_guess(self, tap: Tap, maps: Sequence[FeatureMap]) -> GuessedMap | None:
+        """Describe the first map, which is read at `tap`. Return None if it is declared, and is the only map."""
+        taken = maps[0]
+        others = [found for found in maps if self._choose_tap(found) not in taken.taps]
+        if taken.is_declared and not others:
+            return None
+        module = self._name_source(taken)
+        other_modules = [name for name in map(self._name_source, others) if name is not None]
+        return GuessedMap(
+            place=self._describe_tap(tap) if module is None else f"the output of {module}",
+            shape=list(taken.shape if module is None else self._shapes[self._paths[module]]),
+            module=module,
+            other_modules=list(dict.fromkeys(other_modules)),
+            candidates=self._list_candidates(limit=MAX_MODULES_IN_WARNING),
+            is_ambiguous=bool(others) or not taken.is_certain,
+        )
+
+    def _name_source(self, found: FeatureMap) -> str | None:
+        """Return a value of `modules` that selects the map, if a submodule returns it."""
+        names = {self._paths[name]: name for name in self._list_selectable()}
+        return next((names[tap.name] for tap in found.taps if tap.kind == "output" and tap.name in names), None)
+
+    def _describe_tap(self, tap: Tap) -> str:
+        if tap.kind == "function":
+            return f"the argument of `{tap.name}`"
+        name = next((name for name, path in self._paths.items() if path == tap.name), "the model")
+        return f"the {tap.kind} of {name}"
+
+    def _list_selectable(self) -> list[str]:
+        return [name for name, path in self._paths.items() if self._counts[path] == 1 and name not in RESERVED_KEYS]
 
     def _record_calls(self, *, finds_maps: bool) -> list[FeatureMap]:
         """Run one input, and count the calls of each submodule. With `finds_maps`, return the pooled feature maps."""
@@ -74,6 +103,7 @@ class ModelTrace:
             tensor = get_first_tensor(output)
             if tensor is not None and tensor.dim() > 1:
                 self._counts[path] += 1
+                self._shapes[path] = tensor.shape
                 self._output_shape = tensor.shape  # the whole model returns last
 
         model, batch = self._model, self._make_batch(0)
@@ -91,7 +121,7 @@ class ModelTrace:
         self._paths = {name: paths[module] for name, module in _name_submodules(model).items() if module in paths}
         return maps
 
-    def _find_layouts(self, taps: Sequence[Tap]) -> list[TokenLayout]:
+    def _find_layouts(self, taps: Sequence[Tap], maps: Sequence[FeatureMap]) -> list[TokenLayout]:
         """Return the layout of each tapped tensor. Its batch axis is the axis that doubles with a second input."""
         model = self._model
         pair_shapes: Sequence[Sequence[int]] = [()] * len(taps)
@@ -102,9 +132,12 @@ class ModelTrace:
         except Exception as error:  # raised by the user's model, which will get batches of one
             log.debug("%s fails on a batch of two inputs: %s", self._name, format_exception(error))
         batch = self._make_batch(0)
-        tracker = PositionTracker(model, batch)
+        tracker = CallCounter(model, batch)
 
         def find_layout(index: int, tensor: Tensor) -> TokenLayout:
+            tap = taps[index]
+            if tap.kind == "function" and tracker.tracked_calls[tap.name] + 1 != maps[0].tracked_call:
+                raise changing_passes_error()  # the tap's number now belongs to another call
             if tensor.shape == pair_shapes[index] and not tracker.is_tracked(tensor):
                 cause = Message("{modules}: an output of {} does not depend on the input", self._name)
                 raise SettingsError(cause, hints=["choose a later submodule"])
@@ -151,15 +184,15 @@ class ModelTrace:
             raise SettingsError(cause, hints=["choose a module before it, or its parent module"])
         return path
 
-    def _list_candidates(self, wrong_name: str = "") -> str:
+    def _list_candidates(self, wrong_name: str = "", *, limit: int = MAX_LISTED_MODULES) -> str:
         """List the submodules below the valid start of a name, as many levels deep as a message has room for."""
-        names = [name for name, path in self._paths.items() if self._counts[path] == 1]
+        names = self._list_selectable()
         parent = ""
         for part in wrong_name.split("."):
             parent += f"{part}."
             names = [name for name in names if name.startswith(parent)] or names
         depths = sorted({name.count(".") for name in names})
-        while len(names) > MAX_LISTED_MODULES and len(depths) > 1:
+        while len(names) > limit and len(depths) > 1:
             deepest = depths.pop()
             names = [name for name in names if name.count(".") < deepest]
         return _join_names(names)
@@ -188,6 +221,14 @@ class ModelTrace:
                     f"{name} does not return one output for each time step of {self._name}, so its times are unknown",
                     hints=["choose a later submodule, such as a transformer layer"],
                 )
+
+
+def find_layouts(model: nn.Module, batch: Tensor, compute: Callable[[Tensor], Sequence[Tensor]]) -> list[TokenLayout]:
+    """Return the layout of each tensor that a library's function computes from a batch of one input."""
+    tracker = PositionTracker(model, batch)
+    with tracker.tracking():
+        outputs = compute(batch)
+    return [tracker.find_layout(output) for output in outputs]
 
 
 def _unwrap(model: Any) -> nn.Module:

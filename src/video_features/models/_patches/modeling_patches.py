@@ -9,9 +9,9 @@ import torch
 from torch import Tensor, nn
 
 from ...errors import SettingsError, one_line_message
-from ...extraction.layers.positions import find_layouts
 from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.layers.token_pooling import LayerTokens, list_tensors, pool_layers, read_tokens
+from ...extraction.layers.tracing import find_layouts
 from ...messages import Hint, Message, either
 from . import PatchSource
 

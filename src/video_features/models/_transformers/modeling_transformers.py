@@ -26,9 +26,10 @@ from transformers.utils import logging as library_logging
 from ..._utils.log_once import only_errors_logged
 from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
-from ...extraction.layers.positions import PositionTracker, find_layouts
+from ...extraction.layers.positions import PositionTracker
 from ...extraction.layers.selection import OutputSelection, Tap, TokenLayout
 from ...extraction.layers.token_pooling import LayerTokens, capture_tensors, get_first_tensor, pool_layers, read_tokens
+from ...extraction.layers.tracing import find_layouts
 from ...extraction.predictions.zero_shot import Calibration
 from ...weights import StateDict, check_finite, read_checkpoint
 from ...weights.checkpoint import get_backbone_shapes

@@ -23,6 +23,7 @@ from typing import Any
 
 from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
 from ..._utils.message_queue import MessageQueue
+from ...messages import LOGGED_BY_PARENT
 
 LOG_HISTORY_SIZE = 1000  # how many recent log messages are checked for repeats
 
@@ -46,6 +47,8 @@ class LogForwarder(logging.Handler):
         self._send = send
 
     def emit(self, record: logging.LogRecord) -> None:
+        if getattr(record, LOGGED_BY_PARENT, False):
+            return
         if record.name.partition(".")[0] == PACKAGE or record.levelno >= logging.WARNING:
             with suppress(ChannelClosed):  # the worker notices with its next reply
                 self._send(LogMessage(record.name, record.levelno, get_record_message(record)))
