@@ -158,6 +158,7 @@ def extract(
     output: str | PathLike[str] | None = DEFAULT,
     format: OutputFormat | str | None = DEFAULT,
     overwrite: bool = DEFAULT,
+    assume_unchanged: bool = DEFAULT,
     show_pred: bool = DEFAULT,
     progress: bool = False,
     **settings: Any,
@@ -215,6 +216,8 @@ def extract(
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
+        assume_unchanged: Whether outputs that differ only in the code or attributes of your own model count as done,
+            in this run and in later runs.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         progress: Whether to report progress on standard error: a progress bar in a terminal or notebook, otherwise a
             line every 30 seconds.
@@ -277,6 +280,7 @@ def extract(
         output=output,
         format=format,
         overwrite=overwrite,
+        assume_unchanged=assume_unchanged,
         show_pred=show_pred,
     )
     job = Job(_create_request(features, settings, paths))

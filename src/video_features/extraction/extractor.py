@@ -30,7 +30,7 @@ from ..media.video_spec import Video
 from ..messages import ALIASES, Hint, Message, Setting, to_message
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
-from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
+from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
 from ..results.transcript import split_sentences
 from ..runtimes.base import ModelSpec, Placement
@@ -157,6 +157,8 @@ class Extractor:
     table: SegmentProvider | None = field(default=None, repr=False)
     # The Python file that defines the model, as the user named it, if no package does.
     vf_model_file: str = field(default="", repr=False, compare=False)
+    # What identifies a user's own model, besides its settings and the weights of its streams.
+    vf_tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
     # Set by `load`, unless the colors were chosen. A run has its own notice, which also covers its workers.
     vf_color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
@@ -515,7 +517,8 @@ class Extractor:
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         slots = {stream.key: stream.vf_model_slot for stream in self.streams}
         signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
-        return Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+        provenance = Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+        return provenance if self.vf_tracked is None else self.vf_tracked.add_to(provenance)
 
     def __describe_settings(
         self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None
@@ -589,7 +592,7 @@ class Extractor:
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""
         for stream in self.all_streams():
-            check_weights_path(stream.weights, model=stream.model)
+            check_weights_path(stream.weights, model=stream.model, allows_folder=stream.vf_model_slot.is_custom)
 
     def all_streams(self) -> list[Stream]:
         """Return every stream once, each after the streams that it depends on."""

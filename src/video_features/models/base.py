@@ -191,7 +191,7 @@ class ModelFamily(ABC):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
         adapt_legacy_constructor(cls)
         faster = select_replaceable(settings, cls.fast_settings)
-        model = cls(replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
+        model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device
             faster |= select_replaceable(settings, {"precision": "bf16"})
         return model.create_extractor().changed(fast_choices=FastChoices(faster, model.tolerates_bf16))
@@ -329,7 +329,7 @@ class VideoModel(ModelFamily):
     It needs a `name`, `read` and `compute`. If it has `weights`, its outputs are tied to that checkpoint.
 
     Attributes:
-        checkpoint: With `weights`, the downloaded and verified file, for `load_model`.
+        checkpoint: With `weights`, the downloaded and verified file or the folder, for `load_model`.
     """
 
     Settings: ClassVar[type[Any]] = VideoModelSettings
@@ -383,6 +383,24 @@ class VideoModel(ModelFamily):
             hint = "add `weights = Weights(path=…)` to its class, and load `self.checkpoint`"
             raise SettingsError(Message("{weights}: {} declares no checkpoint to replace", self.name), hints=[hint])
         return VideoExtractor(feature=self.name, settings=self.settings, streams=[], functions=self, weights=weights)
+
+
+def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) -> ModelFamily:
+    """Call a family's constructor. Raises SettingsError if its own `__init__` does not take and keep the settings."""
+    cause = f"{family.__name__}.__init__ must take the settings and pass them on"
+    hints = [
+        "write `def __init__(self, settings)`, and call `super().__init__(settings)` in it",
+        "make its other arguments class attributes or fields of `Settings`",
+    ]
+    try:
+        model = family(settings, predict=predict)
+    except TypeError as error:
+        if "__init__()" not in str(error):  # not about a constructor's arguments
+            raise
+        raise SettingsError(f"{cause} ({error})", hints=hints) from error
+    if not hasattr(model, "settings"):
+        raise SettingsError(cause, hints=hints)
+    return model
 
 
 def adapt_legacy_constructor(family: type[ModelFamily]) -> None:

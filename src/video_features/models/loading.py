@@ -41,7 +41,7 @@ from ..weights import LocalWeights
 from . import registry
 from .custom.added_settings import apply_added_settings
 from .custom.base import CustomFeature
-from .custom.identity import tie_to_code, tie_to_results
+from .custom.identity import tie_to_code, tie_to_results, track_model
 from .custom.run_state import noting_writes
 from .lookup import suggesting_feature
 
@@ -113,7 +113,7 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
     """Select the requested layers, probe unknown shapes, and tie the outputs of a user's model to the model's code."""
     if isinstance(extractor, VideoExtractor):  # it has no streams to probe
         if isinstance(feature, CustomFeature):
-            return extractor.changed(code_digest=feature.digest, vf_model_file=feature.file)
+            return track_model(extractor, feature)
         return extractor
 
     def probe_outputs(extractor: Extractor) -> Extractor:
@@ -124,7 +124,7 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
     with noting_writes(feature.identity.containers):
         extractor = probe_outputs(tie_to_code(extractor, feature))
     tie_to_results(extractor, feature)
-    return apply_added_settings(extractor)
+    return track_model(apply_added_settings(extractor), feature)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:

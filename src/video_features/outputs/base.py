@@ -112,7 +112,7 @@ class Sink(Protocol):
         """
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
-        """Atomically replace the metadata of a finished output's video, which has moved.
+        """Atomically replace the metadata of a finished output's video, and add the `counts_as` of `provenance`.
 
         Raises:
             OutputError: The output is damaged, or writing failed.

@@ -236,7 +236,7 @@ class FileSink:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
         paths = self._keep_spelling(paths, metadata)
         source = source.with_relative_path(self.storage.local_path(paths.folder))
-        self.storage.write(paths.sidecar, replace(metadata, source=source).as_text().encode())
+        self.storage.write(paths.sidecar, metadata.updated(source, provenance).as_text().encode())
 
     def stored(self, name: str, features: Features) -> Features:
         metadata = OutputMetadata.from_json(features.record)

@@ -7,7 +7,7 @@ still shows in the model's results.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -60,14 +60,6 @@ class ModelSignature:
         differences = np.abs(np.subtract(self.samples, other.samples)).max(axis=1)
         return bool((differences <= tolerance * np.abs(other.samples).max(axis=1)).all())
 
-    def list_changed_parts(self, stored: ModelSignature) -> list[str]:
-        """Return the names of the tensors and attributes that the stored model lacks, or has with other values."""
-        known = set(_split_hashes(stored.part_hashes))
-        if not known:
-            return []
-        pairs = zip(self.part_names, _split_hashes(self.part_hashes), strict=False)
-        return [name for name, part_hash in pairs if part_hash not in known]
-
     def as_json(self) -> dict[str, Any]:
         return {name: value for name, value in asdict(self).items() if name != "part_names"}
 
@@ -75,6 +67,14 @@ class ModelSignature:
 def hash_parts(digests: Mapping[str, str]) -> str:
     """Return `ModelSignature.part_hashes` for the digests of a model's parts, by name."""
     return "".join(short_hash(name + digest, PART_HASH_LENGTH) for name, digest in digests.items())
+
+
+def list_changed_parts(names: Sequence[str], hashes: str, stored_hashes: str) -> list[str]:
+    """Return the names of the parts that a stored model lacks, or has with other values. See `hash_parts`."""
+    known = set(_split_hashes(stored_hashes))
+    if not known:
+        return []
+    return [name for name, part_hash in zip(names, _split_hashes(hashes), strict=False) if part_hash not in known]
 
 
 def _split_hashes(text: str) -> list[str]:

@@ -22,7 +22,7 @@ from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..storage.atomic_write import short_hash
 from ..storage.file_versions import is_unchanged
-from ..storage.paths.locations import is_absolute_anywhere
+from ..storage.paths.locations import absolute_path, is_absolute_anywhere
 from ..weights import LocalWeights
 from .model_signature import ModelSignature
 
@@ -81,6 +81,30 @@ class WeightsMetadata:
 
 
 @dataclass(frozen=True)
+class CodeMetadata:
+    """What identifies the code of a user's model.
+
+    Attributes:
+        digest: The digest of the code and attributes. It is part of the setting `configuration`.
+        digest_without_paths: The same digest without the paths that the model holds. Empty if it holds none.
+        tensors: A digest of the weights of the PyTorch modules that a class holds or uses as globals.
+        time_steps: The lengths and hops of the model's windows, by name.
+        part_hashes: See `hash_parts`. The parts are files or attributes. Empty if the signatures have the hashes.
+        part_names: The names of those parts. They are not saved.
+    """
+
+    digest: str
+    digest_without_paths: str = ""
+    tensors: str = ""
+    time_steps: dict[str, float] = field(default_factory=dict)
+    part_hashes: str = ""
+    part_names: tuple[str, ...] = field(default=(), compare=False, repr=False)
+
+    def as_json(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if value and name != "part_names"}
+
+
+@dataclass(frozen=True)
 class Provenance:
     """Everything besides the video that feature values depend on.
 
@@ -91,6 +115,10 @@ class Provenance:
         fast: The defaults that the setting `fast` has replaced in `settings`, with None for an unrecorded default.
             The replacements depend on the machine and hardly change the values, so comparisons use the defaults.
         signatures: For a user's own model, what each stream computes for fixed inputs, by key.
+        code: Set for a user's own model, except in legacy metadata.
+        counts_as: Values that comparisons use in place of the actual settings, so that several versions of a user's
+            code count as one model. None omits a setting. See `code_versions`.
+        linked_versions: For a run, the versions of the code whose outputs count as done. They are not saved.
     """
 
     feature: str
@@ -99,6 +127,12 @@ class Provenance:
     versions: dict[str, str]
     fast: dict[str, Any] | None = None
     signatures: dict[str, ModelSignature] = field(default_factory=dict)
+    code: CodeMetadata | None = None
+    counts_as: dict[str, Any] = field(default_factory=dict)
+    linked_versions: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update({"counts_as": {}, **state})  # legacy pickles lack the field
 
     @property
     def revision(self) -> int:
@@ -124,13 +158,19 @@ class Provenance:
                 settings[name] = default
         return settings
 
+    @property
+    def unlinked(self) -> Provenance:
+        """This provenance without `counts_as`, so that it is compared by the code that actually ran."""
+        return replace(self, counts_as={}) if self.counts_as else self
+
     def get_compared_settings(self) -> dict[str, Any]:
         """Return the settings and weight hashes that must match for an output to be reused.
 
         Settings that are None are omitted, because legacy metadata predates some of them.
         """
         hashes = {f"weights of {key}": weights.sha256 for key, weights in self.weights.items()}
-        return {name: value for name, value in {**self.requested_settings, **hashes}.items() if value is not None}
+        compared = {**self.requested_settings, **hashes, **self.counts_as}
+        return {name: value for name, value in compared.items() if value is not None}
 
     def is_approximation_of(self, other: Provenance) -> bool:
         """Return whether `fast` changed these settings, whereas `other` asks for exact values."""
@@ -138,8 +178,10 @@ class Provenance:
 
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
-        hashes = {key: weights.sha256 for key, weights in self.weights.items()}
-        return short_hash(json.dumps([self.requested_settings, hashes], sort_keys=True, default=str), 16)
+        settings = {name: self.counts_as.get(name, value) for name, value in self.requested_settings.items()}
+        hashes = {key: self.counts_as.get(f"weights of {key}", weights.sha256) for key, weights in self.weights.items()}
+        hashes = {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
+        return short_hash(json.dumps([settings, hashes], sort_keys=True, default=str), 16)
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
@@ -149,6 +191,10 @@ class Provenance:
             data["fast"] = dict(self.fast)
         if self.signatures:
             data["signatures"] = {key: signature.as_json() for key, signature in self.signatures.items()}
+        if self.code is not None:
+            data["code"] = self.code.as_json()
+        if self.counts_as:
+            data["counts_as"] = dict(self.counts_as)
         return data
 
     @classmethod
@@ -157,7 +203,38 @@ class Provenance:
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
         fast = dict(data["fast"]) if "fast" in data else None
         signatures = {key: _from_known_keys(ModelSignature, item) for key, item in data.get("signatures", {}).items()}
-        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), fast, signatures)
+        code = _from_known_keys(CodeMetadata, data["code"]) if "code" in data else None
+        versions = dict(data.get("versions", {}))
+        counts_as = dict(data.get("counts_as", {}))
+        return cls(data["feature"], dict(data["settings"]), weights, versions, fast, signatures, code, counts_as)
+
+
+@dataclass(frozen=True)
+class TrackedModel:
+    """What the extractor of a user's model adds to its `Provenance`, which describes the other attributes.
+
+    Attributes:
+        checkpoints: The declared checkpoints that the model opens itself, by `FEATURE/NAME`.
+        file_settings: For each setting that names a file, the digest that is recorded in place of the path.
+    """
+
+    code: CodeMetadata
+    checkpoints: dict[str, WeightsMetadata]
+    file_settings: dict[str, str]
+    counts_as: dict[str, Any] = field(default_factory=dict)
+    linked_versions: frozenset[str] = frozenset()
+
+    def add_to(self, provenance: Provenance) -> Provenance:
+        settings = provenance.settings | self.file_settings
+        settings.setdefault("configuration", self.code.digest)  # the configuration of a stream includes the digest
+        return replace(
+            provenance,
+            settings=settings,
+            weights=provenance.weights | self.checkpoints,
+            code=self.code,
+            counts_as=self.counts_as,
+            linked_versions=self.linked_versions,
+        )
 
 
 @dataclass(frozen=True)
@@ -310,10 +387,15 @@ class OutputMetadata:
         has_grid = any(len(shape) > 2 for shape in self.shapes.values())
         return has_grid or bool(self.provenance.signatures) or OWN_CODE_RUNTIME in self.runtime.values()
 
+    def updated(self, source: SourceMetadata, linked: Provenance) -> OutputMetadata:
+        """Return this metadata with another source, and with the `counts_as` of a matching run or output."""
+        provenance = replace(self.provenance, counts_as=self.provenance.counts_as | linked.counts_as)
+        return replace(self, provenance=provenance, source=source)
+
     def describes_same_values(self, other: OutputMetadata) -> bool:
         """Return whether both outputs come from the same content and settings, even if the video has moved."""
         one, two = self.source, other.source
-        if self.provenance.get_compared_settings() != other.provenance.get_compared_settings():
+        if self.provenance.unlinked.get_compared_settings() != other.provenance.unlinked.get_compared_settings():
             return False
         if self.shapes != other.shapes or not one.has_segment(two.segment) or one.columns != two.columns:
             return False
@@ -391,7 +473,13 @@ def get_recorded_settings(settings: Any) -> dict[str, Any]:
         if field.metadata["changes_values"] and field.name != "weights"
         if field.metadata["is_recorded_by_default"] or getattr(settings, field.name) != field.default
     }
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in recorded.items()}
+    return {name: _to_json_value(value) for name, value in recorded.items()}
+
+
+def _to_json_value(value: Any) -> Any:
+    if isinstance(value, tuple):
+        return [_to_json_value(item) if isinstance(item, Path) else item for item in value]
+    return str(absolute_path(value.expanduser())) if isinstance(value, Path) else value
 
 
 def get_revision(versions: Mapping[str, str]) -> int:

@@ -28,6 +28,7 @@ from ..settings.parsing import parse_settings
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import Location, display_location, parse_location, to_stored_location
+from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
@@ -202,7 +203,8 @@ class RunLog:
         if not runs:
             folder = display_location(self._storage.location(RUNS_FOLDER))
             raise OutputError(f"{folder}: the metadata of the runs cannot be read; run `extract` again to rewrite it")
-        return runs
+        versions = CodeVersions(self._storage)
+        return [replace(run, features=list(map(versions.apply, run.features))) for run in runs]
 
     def check_can_write(self) -> None:
         """Raise WriteError if the output location is full or no longer writable."""

@@ -31,6 +31,7 @@ from ..settings.parsing import check_not_empty
 from ..storage.paths.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .lazy_run import Run
+from .resume.conflicts import SourceMatch
 from .resume.update_decision import Verb, decide_by_name
 
 log = logging.getLogger(__name__)
@@ -150,9 +151,10 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
             raise action.error
         reason = "already converted"
         if action.verb is Verb.UPDATE:
+            if action.match is not SourceMatch.SAME:
+                reason += "; updated the path and the modification time of the video"
             sink.update_source(output.name, metadata.provenance, metadata.source)
             action = decide_by_name(sink, output.name, metadata.provenance, metadata.source)
-            reason += "; updated the path and the modification time of the video"
         if action.output is not None:
             return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data

@@ -232,7 +232,7 @@ class DryRun:
             plan,
             reasons=reasons,
             change=next(filter(None, changes), ""),
-            actions={name: action.verb.value for name, action in decision.actions.items()},
+            actions={name: action.label for name, action in decision.actions.items()},
             explanations={name: action.reason for name, action in decision.actions.items()},
         )
 

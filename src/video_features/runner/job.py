@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 from .._utils.hints import can_follow
 from ..errors import OutputError
 from ..messages import Hint, Message
+from ..models.custom.base import CustomFeature
+from ..models.custom.object_digest import ignoring_changes
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.readers.caching.catalog import open_catalog
 from ..results import Features, Outcome
@@ -42,7 +44,8 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
-        self.prepared: PreparedRun = prepare_run(request, checks_paths=checks_paths)
+        with _ignoring_model_state(request):
+            self.prepared: PreparedRun = prepare_run(request, checks_paths=checks_paths)
         self.total: int | None = self.prepared.inputs.total
         self.names: list[str] = list(self.prepared.request.features)
         self.root: Location | None = self.prepared.root
@@ -56,7 +59,8 @@ class Job:
         An error before the first outcome, such as weights that no worker can load, leaves no new folders behind.
         """
         try:
-            yield from self._run(observer or Observer())
+            with _ignoring_model_state(self.prepared.request):
+                yield from self._run(observer or Observer())
         except Exception:
             if self.prepared.run_log is not None and not self._has_outcomes:
                 self.prepared.run_log.unregister_run()
@@ -141,6 +145,16 @@ class Job:
         notices.finish(is_alone=is_alone)
         if is_alone and scheduler.has_local_videos:  # with many jobs, each job would list the videos of all jobs
             self.num_missing = count_missing_videos(prepared)
+
+
+@contextmanager
+def _ignoring_model_state(request: Request) -> Iterator[None]:
+    """Keep what the block leaves in the globals of users' models from counting as a change in the next run."""
+    with ExitStack() as stack:
+        for feature in map(request.get_feature, request.features):
+            if isinstance(feature, CustomFeature) and feature.identity.rehash is not None:
+                stack.enter_context(ignoring_changes(feature))
+        yield
 
 
 def _print_features(features: Features) -> None:

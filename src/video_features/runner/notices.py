@@ -39,6 +39,7 @@ class RunNotices:
         self._colors = ColorNotice()
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(decider)
+        self._without_checkpoint = {name for name, one in decider.provenance.items() if one.code and not one.weights}
         self._num_kept = 0
         self._has_replaced = False
 
@@ -55,6 +56,9 @@ class RunNotices:
             self._colors.add(outcome.location, outcome.ignored_color_matrix)
         if outcome.status == "skipped":
             self._num_kept += 1
+            if outcome.extractor_name in self._without_checkpoint:
+                self._without_checkpoint.remove(outcome.extractor_name)
+                _warn_about_untracked_files(outcome.extractor_name)
 
     def finish(self, *, is_alone: bool) -> None:
         """Log what is known only after the last video. Unless the run `is_alone`, other jobs may replace outputs."""
@@ -78,6 +82,12 @@ class RunNotices:
                 hints=[hint],
             )
         )
+
+
+def _warn_about_untracked_files(name: str) -> None:
+    cause = f"{name}: skipped outputs have the same code and settings, but files that it loads itself are not compared"
+    hint = "declare a checkpoint, a config file or a folder as `weights = Weights(path=…)`"
+    log.warning(Message("{}", cause, hints=[hint]))
 
 
 def has_default_colors(request: Request, name: str) -> bool:

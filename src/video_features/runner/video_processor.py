@@ -30,6 +30,7 @@ from ..models import registry
 from ..models.custom.base import CustomFeature, PackedSettings
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
+from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
@@ -58,6 +59,7 @@ class WorkerConfig:
         has_several_videos: Whether a label file applies only to the video with the same stem.
         feature_by_name: The feature of each name that is a model, and each `CustomFeature`.
         num_videos: The number of videos in the run, if known.
+        tracked: The parent's `Extractor.vf_tracked` of each user's model, which has the links to other versions.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -66,6 +68,7 @@ class WorkerConfig:
     has_several_videos: bool = False
     feature_by_name: dict[str, str] = field(default_factory=dict)
     num_videos: int | None = None
+    tracked: dict[str, TrackedModel] = field(default_factory=dict)
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -106,6 +109,12 @@ class WorkerConfig:
             feature_by_name=self.feature_by_name,
             device=run.device_names[0],
         )
+        for extractor in extractors:
+            if extractor.vf_tracked is not None and extractor.name in self.tracked:
+                linked = self.tracked[extractor.name]
+                extractor.vf_tracked = replace(
+                    extractor.vf_tracked, counts_as=linked.counts_as, linked_versions=linked.linked_versions
+                )
         if self.has_several_videos:
             match_labels_by_stem(extractors)
         return extractors

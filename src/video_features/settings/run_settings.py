@@ -63,6 +63,11 @@ class RunSettings:
     overwrite: bool = setting(
         False, "Replace outputs that were computed with different settings or weights, or from a different video."
     )
+    assume_unchanged: bool = setting(
+        False,
+        "Keep outputs that differ only in the code or attributes of your own model, in this run and in later runs. "
+        "Other weights or settings still conflict.",
+    )
     verify: bool = setting(
         False,
         "Read existing outputs in full, and recompute those that fail their checksum or contain NaN or infinity.",

@@ -11,9 +11,11 @@ import json
 import logging
 import os
 import time
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from ..errors import WeightsError
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 
@@ -49,6 +51,32 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
     if started - changed >= RACY_NANOSECONDS:  # a modification during hashing then changes the key
         write_cache_entry(entry, key, json.dumps(asdict(computed)))
     return computed
+
+
+def hash_folder(folder: Path, *, reread: bool) -> str:
+    """Return the SHA-256 of what `sha256sum` prints for a folder's files, sorted by path. Raises WeightsError."""
+    digests = {}
+    try:
+        for file in _iter_files(folder):
+            name = file.relative_to(folder).as_posix()
+            digests[name] = get_file_digests(file, with_git_blob=False, reread=reread).sha256
+    except OSError as error:
+        raise WeightsError(f"{error.filename or folder}: cannot be read ({error.strerror or error})") from error
+    if not digests:
+        raise WeightsError(f"{folder}: the weights folder is empty")
+    listing = "".join(f"{sha256}  {name}\n" for name, sha256 in sorted(digests.items()))
+    return hashlib.sha256(os.fsencode(listing)).hexdigest()
+
+
+def _iter_files(folder: Path) -> Iterator[Path]:
+    """Yield the files below a folder, without what tools leave there, such as `.git`, `.cache` and `__pycache__`."""
+    for path in folder.iterdir():
+        if path.name.startswith(".") or path.name == "__pycache__":
+            continue
+        if path.is_dir():
+            yield from _iter_files(path)
+        elif path.is_file():
+            yield path
 
 
 def _cache_key(name: str, info: os.stat_result) -> str:

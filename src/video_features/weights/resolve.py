@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 import logging
+import os
 import re
 import urllib.parse
 from dataclasses import dataclass, replace
@@ -18,7 +19,7 @@ from ..storage.caches.disk_cache import torch_hub_folder
 from ..storage.paths.locations import NOT_UTF8, display_location, why_not_a_file
 from .adapters import check_not_adapter
 from .connectivity import check_reachable
-from .digests import get_file_digests
+from .digests import get_file_digests, hash_folder
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
 from .hub_download import download_companions
 from .shards import (
@@ -60,7 +61,8 @@ class Weights:
         url: A download URL. The file is cached in PyTorch's hub folder, in a subfolder for this URL.
         repository: A Hugging Face Hub repository, such as "timm/resnet50.a1_in1k".
         filenames: Candidate files in the repository, in order of preference. Sharded versions are the fallback.
-        path: A local file. For a sharded checkpoint, its index.
+        path: A local file. For a sharded checkpoint, its index. For your own model, also a folder: all of its files
+            count, except for hidden files.
         companions: Other files that the model needs from the repository, downloaded if they exist.
         labels: A file with one class name per line, if no library provides them.
         dependencies: Files in other repositories that the model needs, such as a tokenizer. `weights fetch` gets them.
@@ -116,8 +118,8 @@ class LocalWeights:
     """A verified checkpoint on this machine.
 
     Attributes:
-        path: The file or, for a sharded checkpoint, its index.
-        sha256: The file's SHA-256 in hex or, for a sharded checkpoint, a combined hash of the shards.
+        path: The file, the folder or, for a sharded checkpoint, its index.
+        sha256: The file's SHA-256 in hex or, for a folder or a sharded checkpoint, a combined hash of the files.
         record: The spec that it was resolved from.
     """
 
@@ -155,6 +157,7 @@ def resolve_weights(
     setting: str | None = "weights",
     command: str = FETCH_COMMAND,
     reread: bool = False,
+    allows_folder: bool = False,
 ) -> LocalWeights:
     """Return the checkpoint as a verified local file, downloading it if needed.
 
@@ -163,11 +166,12 @@ def resolve_weights(
         setting: The setting that errors suggest for supplying another checkpoint, if there is one.
         command: The download command that errors suggest.
         reread: Whether to bypass the hash cache.
+        allows_folder: Whether `weights.path` may be a folder, which only a user's own code can load.
 
     Raises:
         WeightsError: The checkpoint cannot be found or downloaded, or its checksum is wrong.
     """
-    check_weights_path(weights, model=model)
+    check_weights_path(weights, model=model, allows_folder=allows_folder)
     if not (weights.path or weights.url or weights.repository):
         raise WeightsError(f"{model}: no published weights", hints=_suggest_own_file(setting))
     path = find_local_weights(weights)
@@ -200,9 +204,11 @@ def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND)
     return local
 
 
-def check_weights_path(weights: Weights, *, model: str) -> None:
+def check_weights_path(weights: Weights, *, model: str, allows_folder: bool = False) -> None:
     """Raise WeightsError if `weights.path` is set but is not a usable file."""
     if weights.path is None:
+        return
+    if allows_folder and os.path.isdir(weights.path):  # noqa: PTH112 (Path.is_dir may raise)
         return
     check_not_adapter(weights.path)
     index = find_checkpoint_index(weights.path)
@@ -248,6 +254,10 @@ def verify_weights(path: Path, weights: Weights, *, reread: bool = False, comman
             hint = "" if weights.path else f"; run `{command}` to download it again from {weights.source}"
             raise WeightsError(f"{file}: damaged, or not the published file: {difference}{hint}")
 
+    if os.path.isdir(path):  # noqa: PTH112 (Path.is_dir may raise)
+        sha256 = hash_folder(path, reread=reread)
+        check(path, _describe_mismatch("SHA-256", weights.sha256, sha256))
+        return sha256
     digests: dict[Path, str] = {}
     for file, published in _checkpoint_files(path, weights).items():
         try:

@@ -32,7 +32,10 @@ GROUPS: dict[str, list[str | Group]] = {
         "side_size resize_to_smaller_edge preprocessing",
     ],
     "Input": ["pattern video_root precut source_fps config recipe"],
-    "Output": [Group.STORAGE, "flow_dtype preview layout input_root verify quiet verbose log_json profile"],
+    "Output": [
+        Group.STORAGE,
+        "flow_dtype preview layout input_root assume_unchanged verify quiet verbose log_json profile",
+    ],
     "Devices and speed": ["devices", Group.SPEED, "batch_across_videos memory_limit"],
     "Large runs and clusters": [
         "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds",

@@ -74,7 +74,11 @@ class ModelHost:
         if isinstance(stream.weights, WeightsInMemory):
             return LocalWeights(Path(os.devnull), stream.weights.sha256, stream.weights)
         return resolve_weights(
-            stream.weights, model=stream.model, setting=stream.weights_setting, command=self.fetch_command
+            stream.weights,
+            model=stream.model,
+            setting=stream.weights_setting,
+            command=self.fetch_command,
+            allows_folder=stream.vf_model_slot.is_custom,
         )
 
     @cached_property

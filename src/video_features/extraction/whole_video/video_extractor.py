@@ -20,7 +20,7 @@ from ...media import MediaSource, ReadOptions, Track
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video_reader import VideoReader
-from ...messages import Message
+from ...messages import Hint, Message, either
 from ...outputs.provenance import (
     Provenance,
     WeightsMetadata,
@@ -43,6 +43,11 @@ from ..segments.shot_follower import ShotFollower
 
 log = logging.getLogger(__name__)
 
+CHILD_PROCESS_HINTS = either(
+    "in a worker, use threads and a DataLoader with num_workers=0",
+    Hint("run on one {device} with {isolate}", isolate=False),
+)
+
 
 class VideoFunctions(Protocol):
     """See `VideoModel`."""
@@ -60,14 +65,12 @@ class VideoExtractor(Extractor):
 
     Attributes:
         weights: The checkpoint, if the model declares one.
-        code_digest: Changes with the code of a model that no package defines.
         model: After `load_on`, the result of `load_model`.
     """
 
     settings: VideoModelSettings
     functions: VideoFunctions = field(repr=False)
     weights: Weights | None = field(default=None, repr=False)
-    code_digest: str = field(default="", repr=False)
     model: Any = field(default=None, init=False, repr=False, compare=False)
     _device: Device = field(default=CPU, init=False, repr=False, compare=False)
     _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
@@ -100,16 +103,13 @@ class VideoExtractor(Extractor):
 
     @cached_property
     def _local_weights(self) -> LocalWeights | None:
-        return None if self.weights is None else resolve_weights(self.weights, model=self.feature)
+        return None if self.weights is None else resolve_weights(self.weights, model=self.feature, allows_folder=True)
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         return {} if self._local_weights is None else {self.feature: WeightsMetadata.from_weights(self._local_weights)}
 
     def provenance(self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None) -> Provenance:
-        provenance = super().provenance(get_weights or methodcaller("describe_weights"))
-        if self.code_digest:
-            provenance.settings["configuration"] = self.code_digest
-        return provenance
+        return super().provenance(get_weights or methodcaller("describe_weights"))
 
     def segment_sampler(
         self,
@@ -183,6 +183,8 @@ def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> An
             cause = Message("{}, line {}{}: {}", Path(own[-1].filename).name, own[-1].lineno, line, cause)
         if location:
             cause = Message("{}: {}", location, cause)
+        if isinstance(error, AssertionError) and "daemonic processes" in str(error):  # it has no type of its own
+            cause = Message("{}", cause, hints=[CHILD_PROCESS_HINTS])
         error_class = MediaError if isinstance(error, MediaError) else UnexpectedError
         raise error_class(cause) from error
 

@@ -30,16 +30,21 @@ class ModelIdentity:
     """What identifies a user's model besides its digest. It is sent to worker processes with the model.
 
     Attributes:
-        parts: For a model in memory, the digest of each tensor and attribute, by name.
+        parts: The digest of each tensor and attribute, or for a model file, of each source file, by name.
         constants: See `ModelSignature`.
         signatures: What the first process that probed the model has found, by stream and settings.
         containers: The mutable objects that the digest covers, for `noting_writes`. They stay in this process.
+        digest_without_paths, tensors: See `CodeMetadata`.
+        rehash: For a class, returns the digest that it has now. It stays in this process.
     """
 
     parts: dict[str, str] = field(default_factory=dict)
     constants: str = ""
     signatures: dict[str, ModelSignature] = field(default_factory=dict)
     containers: list[Container] = field(default_factory=list)
+    digest_without_paths: str = ""
+    tensors: str = ""
+    rehash: Callable[[], str] | None = None
 
 
 class CustomFeature(str):
@@ -82,7 +87,7 @@ class CustomFeature(str):
                 f"{self} cannot be sent to another process ({format_exception(error)})",
                 hints=[Hint("define it in a file and pass that path, or do not use {devices} and {isolate}")],
             ) from error
-        identity = replace(self.identity, containers=[])
+        identity = replace(self.identity, containers=[], rehash=None)
         return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file, identity)
 
 

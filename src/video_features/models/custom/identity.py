@@ -6,16 +6,75 @@ import json
 import logging
 from dataclasses import replace
 from functools import cache
+from pathlib import Path
 
 from ...errors import SettingsError
-from ...extraction import Extractor, Stream
+from ...extraction import Extractor, Stream, Window
 from ...extraction.inference.model_host import WeightsInMemory
 from ...messages import to_message
 from ...outputs.model_signature import hash_parts
-from ...outputs.provenance import get_recorded_settings
+from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
+from ...weights import Weights
+from ...weights.resolve import resolve_weights, verify_weights
 from .base import CustomFeature
+from .path_rules import list_local_checkpoints
 
 log = logging.getLogger(__name__)
+
+
+def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
+    """Return the extractor with `vf_tracked`, which records the model's code, time steps and declared files."""
+    identity = feature.identity
+    signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
+    code = CodeMetadata(
+        digest=feature.digest,
+        digest_without_paths=identity.digest_without_paths,
+        tensors=identity.tensors,
+        time_steps=_describe_time_steps(extractor),
+        part_hashes="" if signatures_have_parts else hash_parts(identity.parts),
+        part_names=tuple(identity.parts),
+    )
+    tracked = TrackedModel(code, _describe_other_checkpoints(extractor, feature), _hash_file_settings(extractor))
+    return extractor.changed(vf_tracked=tracked, vf_model_file=feature.file)
+
+
+def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
+    """Return the sizes of the model's windows. They may come from a config file, which no digest covers."""
+    sizes: dict[str, float] = {}
+    audio = extractor.audio
+    if audio is not None:
+        sizes["sample_rate"] = int(audio.rate)
+        sizes["window_seconds"] = float(audio.size / audio.rate)
+        sizes["hop_seconds"] = float(audio.step_seconds)
+    for stream in extractor.all_streams():
+        if stream.window != Window():
+            sizes[f"the window size of {stream.key}"] = int(stream.window.size)
+            sizes[f"the window step of {stream.key}"] = int(stream.window.step)
+    return sizes
+
+
+def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) -> dict[str, WeightsMetadata]:
+    """For a model that uses all entries of its `weights`, describe the local entries that we do not load for it."""
+    family = feature.family
+    if family.selects_model:
+        return {}
+    loaded = [stream.weights for stream in extractor.all_streams()]
+    checkpoints = {}
+    for name, weights in list_local_checkpoints(family).items():
+        is_first = name in ("", family.list_models()[0])  # the model gets this entry as its `checkpoint`
+        if not is_first and weights not in loaded and Path(weights.source).exists():
+            local = resolve_weights(weights, model=feature, allows_folder=True)
+            checkpoints[f"{feature}/{name}"] = WeightsMetadata.from_weights(local)
+    return checkpoints
+
+
+def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
+    """Return `file DIGEST` for each recorded setting whose value is the `Path` of a file."""
+    digests = {}
+    for name, recorded in get_recorded_settings(extractor.settings).items():
+        if isinstance(getattr(extractor.settings, name), Path) and Path(recorded).is_file():
+            digests[name] = f"file {verify_weights(Path(recorded), Weights(path=recorded))[:16]}"
+    return digests
 
 
 def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:

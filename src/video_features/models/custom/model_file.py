@@ -21,8 +21,10 @@ from typing import TYPE_CHECKING
 from ..._utils.hints import shell_quote
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, format_exception
+from ...messages import to_message
 from ...storage.atomic_write import short_hash
-from .base import CustomFeature, is_library_path
+from .base import CustomFeature, ModelIdentity, is_library_path
+from .stale_imports import runs_older_code
 
 if TYPE_CHECKING:
     from ..base import ModelFamily
@@ -62,9 +64,11 @@ def open_model_file(argument: str) -> CustomFeature:
         raise SettingsError(f"{match['path']}: the model file cannot be read ({error.strerror})") from error
     module, folders = _run_file(path, source)
     class_name = _choose_class(module, match["path"], match["class_name"])
-    file = ModelFile(path, source, class_name, _hash_imports(path, source, folders))
+    imports = _hash_imports(path, source, folders)
+    file = ModelFile(path, source, class_name, sorted(imports.values()))
+    identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **imports})
     digest = short_hash(repr((source, class_name, file.imports)), 16)
-    return CustomFeature(getattr(vars(module)[class_name], "name", ""), file.load_family, digest, argument)
+    return CustomFeature(getattr(vars(module)[class_name], "name", ""), file.load_family, digest, argument, identity)
 
 
 @dataclass(frozen=True)
@@ -82,7 +86,7 @@ class ModelFile:
 
     def load_family(self) -> type[ModelFamily]:
         module, folders = _run_file(self.path, self.source)
-        if not set(self.imports) <= set(_hash_imports(self.path, self.source, folders)):
+        if not set(self.imports) <= set(_hash_imports(self.path, self.source, folders).values()):
             raise SettingsError(
                 f"{self.path}: a module that it imports has changed during the run, or is missing on this machine",
                 hints=["start again, with the same code in this folder on all machines"],
@@ -96,6 +100,8 @@ def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
     """Execute a model file. Return its module, and the folders from which it may import the user's own code."""
     if _find_imports(path, source, [path.parent]):
         sys.path.insert(0, str(path.parent))  # as for a script. It stays, because methods may import later
+    elif str(path.parent) not in sys.path:
+        sys.path.append(str(path.parent))  # for pickle and importlib. It comes last, or `timm.py` would hide timm
     module = ModuleType(f"_model_file_{short_hash(repr((str(path), source)))}")
     module.__file__ = str(path)
     sys.modules[module.__name__] = module  # dataclasses look their module up
@@ -117,7 +123,15 @@ def _list_user_folders() -> list[Path]:
 def hash_module_files(name: str) -> list[str]:
     """Return the digests of the user's own files that importing a module runs. A library has none."""
     files = _find_imports(None, f"import {name}".encode(), _list_user_folders())
-    return sorted(map(_hash_file, files.values()))
+    digests = []
+    for module_name, file in files.items():
+        digest = _hash_file(file)
+        if runs_older_code(module_name, file):
+            hint = "reload it with importlib.reload, or restart Python"
+            log.warning(to_message(f"{file} has changed since it was imported, so its old code runs", hints=[hint]))
+            digest = f"before {digest}"  # the outputs must not pass for the outputs of the new code
+        digests.append(digest)
+    return sorted(digests)
 
 
 def _hash_file(file: Path) -> str:
@@ -159,9 +173,9 @@ def _is_complete(family: type[ModelFamily]) -> bool:
     return hasattr(family, "name") and not inspect.isabstract(family)
 
 
-def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> list[str]:
-    """Return the digests of a file's imports. Raises SettingsError if this process would run other code instead."""
-    digests = []
+def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> dict[str, str]:
+    """Return the digests of a file's imports, by relative path. Raises SettingsError if other code would run."""
+    digests = {}
     for name, file in _find_imports(path, source, folders).items():
         digest = _hash_file(file)
         imported = getattr(sys.modules.get(name), "__file__", None)
@@ -172,10 +186,11 @@ def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> list[st
         elif Path(imported).resolve() != file.resolve():
             cause = f"{path} imports {file}, but {imported} is already imported as {name}"
             raise SettingsError(cause, hints=["rename one of them, or use separate processes"])
-        elif _imported_digests.setdefault(file, digest) != digest:
+        elif _imported_digests.setdefault(file, digest) != digest or runs_older_code(name, file):
             raise SettingsError(f"{file} has changed since it was imported", hints=["restart Python"])
-        digests.append(digest)
-    return sorted(digests)
+        suffix = "/__init__.py" if file.name == "__init__.py" else ".py"
+        digests[name.replace(".", "/") + suffix] = digest
+    return digests
 
 
 def _find_imports(path: Path | None, source: bytes, folders: Sequence[Path]) -> dict[str, Path]:

@@ -11,16 +11,21 @@ import inspect
 import logging
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from functools import cached_property
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import cache, cached_property, partial
+from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 import numpy as np
 
+from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
 from ...extraction.stream import ModelSlot
-from .base import ModelIdentity, is_library_path
+from .base import CustomFeature, ModelIdentity, is_library_path
 from .model_file import hash_module_files
+from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
 from .run_state import Container, read_original_entries
 from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
 from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
@@ -28,10 +33,14 @@ from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
 log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
+MAX_REHASHED_BYTES = 1 << 20  # a larger array is hashed only once per call of `extract`
 CYCLE = b"cycle"  # the digest of an object where it refers to itself, directly or indirectly
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 EntryReader = Callable[[Container], dict[Any, Any]]
+
+# By the digest of the state in which a run has left a model, the model's digest and identity before that run.
+_states_after_runs: dict[str, tuple[str, ModelIdentity]] = {}
 
 
 def hash_object(value: object) -> str:
@@ -42,13 +51,48 @@ def hash_object(value: object) -> str:
 def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, ModelIdentity]:
     """Return the digest and the identity of a model in memory. A conflict names those `parts` that have changed."""
     hasher = _ObjectHasher()
-    digest = hasher.hash(model).hex()[:16]
+    digest = hasher.hash_model(model)
     constants = hasher.list_graph_constants()
-    return digest, ModelIdentity(
-        containers=list(hasher.containers.values()),
-        parts={name: hasher.hash(part).hex() for name, part in parts.items()},
+    containers = list(hasher.containers.values())
+    if digest in _states_after_runs:
+        digest, identity = _states_after_runs[digest]
+    else:
+        pathless = hasher.restart(create_class_rule(model) if isinstance(model, type) else ignore_all_paths)
+        digest_without_paths = pathless.hash_model(model)
+        identity = ModelIdentity(
+            digest_without_paths="" if digest_without_paths == digest else digest_without_paths,
+            tensors=hasher.hash_module_weights() if isinstance(model, type) else "",
+            parts={name: pathless.hash(part).hex() for name, part in parts.items()},
+        )
+    return digest, replace(
+        identity,
+        containers=containers,
         constants=hash_object(constants)[:16] if constants else "",
+        signatures={},
+        rehash=partial(hasher.restart().rehash, model) if isinstance(model, type) else None,  # a module is copied
     )
+
+
+@contextmanager
+def ignoring_changes(feature: CustomFeature) -> Iterator[None]:
+    """Let the state in which the block leaves a model, such as an advanced random generator, count as unchanged.
+
+    Only that exact state counts: whatever the user changes before or after the block is a change of the model.
+    """
+    rehash = feature.identity.rehash
+    assert rehash is not None
+    before = rehash()
+    original = _states_after_runs[before][0] if before in _states_after_runs else before
+    is_own_change = original == feature.digest
+    try:
+        yield
+    except GeneratorExit:  # a lazy run was abandoned, perhaps long ago, so the user may have changed the model since
+        is_own_change = False
+        raise
+    finally:
+        after = rehash() if is_own_change else before
+        if after and after != before:
+            _states_after_runs[after] = feature.digest, replace(feature.identity, containers=[], rehash=None)
 
 
 def list_module_parts(model: Any) -> dict[str, object]:
@@ -72,11 +116,43 @@ def list_module_parts(model: Any) -> dict[str, object]:
 
 
 class _ObjectHasher:
-    def __init__(self) -> None:
+    def __init__(self, path_rule: PathRule | None = None) -> None:
+        self._path_rule = path_rule
+        self._hash_module_files = cache(hash_module_files)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         self._seen: dict[int, tuple[object, bytes]] = {}  # holds the objects, so that no id is used again
 
+    def restart(self, path_rule: PathRule | None = None) -> _ObjectHasher:
+        """Return a hasher that reads everything again, except for source files, parameters and large arrays."""
+        hasher = _ObjectHasher(path_rule)
+        hasher._hash_module_files = self._hash_module_files
+        hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
+        return hasher
+
+    def hash_model(self, model: object) -> str:
+        return self.hash(model).hex()[:16]
+
+    def rehash(self, model: object) -> str:
+        """Return the digest that a model has now, or "" if a run has left something in it that cannot be hashed."""
+        hasher = self.restart()
+        with log_and_ignore(Exception, log, "Cannot hash the state of the model"):  # raised by the user's objects
+            digest = hasher.hash_model(model)
+            self._seen = hasher.restart()._seen  # `load_model` may have put large weights in a global
+            return digest
+        return ""
+
+    def hash_module_weights(self) -> str:
+        """Return a digest of the parameters and buffers of the PyTorch modules that were hashed, or "" without any."""
+        module_class: Any = getattr(sys.modules.get("torch.nn"), "Module", ())
+        modules: list[Any] = [value for value, _ in self._seen.values() if isinstance(value, module_class)]
+        digests = set[bytes]()
+        for module in modules:
+            digests.update(map(self.hash, [*module.parameters(recurse=False), *module.buffers(recurse=False)]))
+        return hash_object(digests)[:16] if digests else ""
+
     def hash(self, value: Any) -> bytes:
+        if self._path_rule is not None and isinstance(value, str | PurePath):
+            value = self._path_rule(value)
         if value is None or isinstance(value, int | float | complex | str | bytes):
             return hashlib.sha256(repr(value).encode()).digest()
         if isinstance(value, FunctionType) and is_our_decorated_function(value):
@@ -106,7 +182,8 @@ class _ObjectHasher:
 
     def _read(self, container: Container) -> dict[Any, Any]:
         self.containers[id(container)] = container
-        return read_original_entries(container)
+        entries = read_original_entries(container)
+        return entries if self._path_rule is None else without_origin(entries)
 
     def _list_parts(self, value: Any) -> list[Any]:
         """Return the values whose digests make up the digest of `value`."""
@@ -119,11 +196,11 @@ class _ObjectHasher:
         if isinstance(value, dict):
             return list(self._read(value).items())
         if isinstance(value, ModuleType):
-            return [value.__name__, hash_module_files(value.__name__)]
+            return [value.__name__, self._hash_module_files(value.__name__)]
         if isinstance(value, type):
             return self._list_class_parts(value)
         if isinstance(value, FunctionType):
-            return _list_function_parts(value, self._read)
+            return _list_function_parts(value, self._read, self._hash_module_files)
         if isinstance(value, CodeType):
             return [value.co_code, value.co_consts, value.co_names]
         if isinstance(value, MethodType):
@@ -155,6 +232,13 @@ class _ObjectHasher:
         return [cls.__bases__, sorted(members.items())]
 
 
+def _is_bulk_data(value: object) -> bool:
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(value, torch.Tensor):
+        return isinstance(value, torch.nn.Parameter) or value.numel() * value.element_size() > MAX_REHASHED_BYTES
+    return isinstance(value, np.ndarray) and value.nbytes > MAX_REHASHED_BYTES
+
+
 def _is_library_class(cls: type) -> bool:
     file = getattr(sys.modules.get(cls.__module__), "__file__", None)
     is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
@@ -165,7 +249,9 @@ def _is_generated(member: object) -> bool:
     return inspect.isfunction(member) and inspect.unwrap(member).__code__.co_filename == "<string>"
 
 
-def _list_function_parts(function: FunctionType, read: EntryReader) -> list[Any]:
+def _list_function_parts(
+    function: FunctionType, read: EntryReader, hash_files: Callable[[str], list[str]]
+) -> list[Any]:
     """A library's function counts by name and closure. A user's function also counts by its code and what it uses."""
     captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
@@ -177,7 +263,7 @@ def _list_function_parts(function: FunctionType, read: EntryReader) -> list[Any]
         if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
             used.append(namespace.get(instruction.argval))
         elif instruction.opname == "IMPORT_NAME":
-            used.append(hash_module_files(instruction.argval))
+            used.append(hash_files(instruction.argval))
     return [code, function.__defaults__, function.__kwdefaults__, captured, used]
 
 

@@ -271,7 +271,7 @@ class DatasetSink:
         if video is None:
             raise OutputError(f"{name}: the features are no longer in {self.get_folder(provenance)}")
         features = dataset.load(video, verify=True)
-        write_copy(self, name, features, replace(video.entry.metadata, source=source))
+        write_copy(self, name, features, video.entry.metadata.updated(source, provenance))
 
     def stored(self, name: str, features: Features) -> Features:
         load = partial(self._load, name, OutputMetadata.from_json(features.record))

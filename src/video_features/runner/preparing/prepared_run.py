@@ -35,6 +35,7 @@ from ..notices import warn_about_unused_prompts
 from ..request import Request
 from ..resume.known_videos import KnownVideos
 from ..resume.update_decision import UpdateDecider, Verb
+from ..resume.version_links import link_code_versions
 from ..video_processor import VideoProcessor, WorkerConfig
 from .checks import (
     check_can_retry,
@@ -121,6 +122,8 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             check_inputs_before_download(request.videos, extractors)
         sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
         config.with_weights(extractors)
+        link_code_versions(extractors, sink, run)
+        config = replace(config, tracked={one.name: one.vf_tracked for one in extractors if one.vf_tracked is not None})
         known = None if sink.root is None else KnownVideos(run, features)
         decider = UpdateDecider(extractors, sink, run, known)
         _check_models(run, extractors, devices)

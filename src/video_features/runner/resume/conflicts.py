@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from datetime import datetime, timezone
 from enum import Enum, auto
 from pathlib import Path
@@ -12,6 +13,8 @@ from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, Setting, either, join_messages
+from ...outputs.code_versions import get_code_settings, is_same_code
+from ...outputs.model_signature import list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
@@ -20,6 +23,9 @@ from ..legacy import align_legacy_settings
 
 MAX_NAMED_SETTINGS = 3
 OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)
+ASSUME_UNCHANGED_HINT = Hint(
+    "set {assume_unchanged} if the change does not affect the saved features", assume_unchanged=True
+)
 # The folder is not named as a setting: it is `output_path` in a config file, but `output` in `convert`.
 CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 
@@ -114,7 +120,7 @@ def describe_settings_conflict(
     stored: OutputMetadata, provenance: Provenance, source: SourceMetadata, *, overwrite: bool = False
 ) -> str | None:
     """Return an error message if an output has other settings or weights than a run."""
-    old, new = align_legacy_settings(stored.provenance, provenance, overwrite=overwrite)
+    old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
     if source.fps is not None:  # set only for stills: a video file has its own frame rate
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):
@@ -127,16 +133,94 @@ def describe_settings_conflict(
                 )
             ],
         )
-    parts = _describe_changed_parts(stored.provenance, provenance)
     if old == new:
-        if _signatures_agree(stored.provenance, provenance):
-            return None
-        cause = parts or "it may read other files or variables, or have random weights"
-        return Message("was extracted with a model that gives other results ({})", cause, hints=[CONFLICT_HINTS])
+        return _describe_other_behavior(stored.provenance, provenance)
+    parts = _describe_changed_parts(stored.provenance, provenance)
+    if _are_same_except_for_code(old, new, provenance):
+        subject = Message("was extracted with other code or attributes ({})", parts or _describe_code(provenance))
+        objection = _find_objection(stored.provenance, provenance)
+        if objection:
+            return Message("{}, and {}", subject, objection, hints=[CONFLICT_HINTS])
+        return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
     changes = _describe_changed_settings(old, new)
     if parts:
         changes.append(parts)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
+
+
+def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
+    """Return whether a stored output conflicts with a run in a way that `assume_unchanged` covers."""
+    if stored.model_label != current.model_label:
+        return False
+    old, new = _align_settings(stored, current, overwrite=False)
+    return old != new and _are_same_except_for_code(old, new, current) and not _find_objection(stored, current)
+
+
+def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
+    """Return the compared settings for `TrackedModel.checkpoints`, if the stored output predates them."""
+    if stored.code is not None:
+        return []
+    return [f"weights of {key}" for key in current.weights if key.startswith(f"{current.feature}/")]
+
+
+def _align_settings(
+    stored: Provenance, current: Provenance, *, overwrite: bool
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the stored and the current settings to compare, without the differences between linked versions."""
+    old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)
+    if old == new:
+        return old, new
+    ignored = list_untracked_checkpoints(stored, current)
+    if is_same_code(stored, current):
+        ignored += get_code_settings(current)
+    for name in ignored:
+        old.pop(name, None)
+        new.pop(name, None)
+    return old, new
+
+
+def _are_same_except_for_code(old: dict[str, Any], new: dict[str, Any], current: Provenance) -> bool:
+    """Return whether the compared settings of a user's model differ in nothing but the digests of its code."""
+    if current.code is None or "configuration" not in old or old.keys() != new.keys():
+        return False
+    # Around the digest, `configuration` may have the digest of a checkpoint's config, which is not the user's code.
+    before, digest, after = new["configuration"].partition(current.code.digest)
+    if not re.fullmatch(re.escape(before) + "." * len(digest) + re.escape(after), str(old["configuration"])):
+        return False
+    return all(old[name] == new[name] for name in new.keys() - get_code_settings(current).keys())
+
+
+def _find_objection(stored: Provenance, current: Provenance) -> str:
+    """Return the evidence that an edit of a user's model has changed its outputs, or "" if there is none."""
+    time_steps = _describe_changed_time_steps(stored, current)
+    if time_steps:
+        return f"with other time steps ({time_steps})"
+    if not _signatures_agree(stored, current):
+        return "the model now gives other results"
+    had_other_tensors = stored.code and current.code and stored.code.tensors != current.code.tensors
+    had_checkpoint_for_code = get_code_settings(stored).keys() != get_code_settings(current).keys()
+    return "with other weights" if had_other_tensors or had_checkpoint_for_code else ""
+
+
+def _describe_other_behavior(stored: Provenance, current: Provenance) -> str | None:
+    """Return an error message if a user's model with the same code and settings has other time steps or results."""
+    time_steps = _describe_changed_time_steps(stored, current)
+    if time_steps:
+        return Message("was extracted with other time steps ({})", time_steps, hints=[CONFLICT_HINTS])
+    if _signatures_agree(stored, current):
+        return None
+    cause = _describe_changed_parts(stored, current) or "it may read other files or variables, or have random weights"
+    return Message("was extracted with a model that gives other results ({})", cause, hints=[CONFLICT_HINTS])
+
+
+def _describe_changed_time_steps(stored: Provenance, current: Provenance) -> str:
+    if stored.code is None or current.code is None:
+        return ""
+    old, new = stored.code.time_steps, current.code.time_steps
+    changed = [name for name in old | new if old.get(name) != new.get(name)]
+    return ", ".join(
+        f"{name} was {_describe_value(old.get(name))} and is {_describe_value(new.get(name))}" for name in changed
+    )
 
 
 def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
@@ -164,13 +248,28 @@ def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
 
 
 def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
-    """Name the tensors and attributes in which a user's model differs from the stored one, if they are known."""
-    for key in stored.signatures.keys() & current.signatures.keys():
-        names = current.signatures[key].list_changed_parts(stored.signatures[key])
-        if names:
-            more = " and more" if len(names) > MAX_NAMED_SETTINGS else ""
-            return f"changed: {', '.join(names[:MAX_NAMED_SETTINGS])}{more}"
-    return ""
+    """Name the files, tensors and attributes in which a user's model differs from the stored model, if known."""
+    if current.code is None:
+        return ""
+    names = list_changed_parts(current.code.part_names, _get_part_hashes(current), _get_part_hashes(stored))
+    if not names:
+        return ""
+    more = " and more" if len(names) > MAX_NAMED_SETTINGS else ""
+    return f"changed: {', '.join(names[:MAX_NAMED_SETTINGS])}{more}"
+
+
+def _get_part_hashes(provenance: Provenance) -> str:
+    if provenance.code is not None and provenance.code.part_hashes:
+        return provenance.code.part_hashes
+    return next((signature.part_hashes for signature in provenance.signatures.values()), "")
+
+
+def _describe_code(current: Provenance) -> str:
+    """Say where to look for a change that the stored metadata cannot locate."""
+    names = () if current.code is None else current.code.part_names
+    if names and names[0].endswith(".py"):
+        return f"in {names[0]} or a module that it imports"
+    return f"in the model {current.feature}"
 
 
 def _describe_change(key: str, old: Any, new: Any) -> str:
@@ -180,6 +279,8 @@ def _describe_change(key: str, old: Any, new: Any) -> str:
         return "other weights"
     if setting == "configuration":
         return "another configuration of the model, or other code"
+    if re.fullmatch("file [0-9a-f]{16}", str(old)):  # see `TrackedModel.file_settings`
+        return Message("{} had a file with other content", Setting(key))
     old_text, new_text = _describe_value(old), _describe_value(new)
     if old_text == new_text:
         return Message("{} had another table", Setting(key))

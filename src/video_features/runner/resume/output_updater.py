@@ -18,6 +18,7 @@ from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import OutputMetadata, SourceMetadata
 from ...results import Outcome
 from ...results.vectors import SEGMENTING_FEATURES
+from .conflicts import SourceMatch
 from .update_decision import Action, Decision, UpdateDecider, Verb
 
 log = logging.getLogger(__name__)
@@ -69,8 +70,10 @@ class OutputUpdater:
         """Write the video's new path and time into its output's metadata, and return the action with that output."""
         assert action.output is not None
         metadata = OutputMetadata.from_json(action.output.features.record)
-        source = self._describe_source(task, metadata, metadata.source.known_paths)
-        self._sink.update_source(task.name, metadata.provenance, source)
+        source = metadata.source
+        if action.match is not SourceMatch.SAME:
+            source = self._describe_source(task, metadata, source.known_paths)
+        self._sink.update_source(task.name, self._decider.provenance[name], source)
         updated = self._decider.look_up(task).actions[name]
         return replace(action, output=updated.output) if updated.output is not None else updated
 
@@ -85,7 +88,8 @@ class OutputUpdater:
             if with_preview and storage is not None:
                 preview_path = OutputPaths.for_video(action.original_name, metadata.provenance).preview
                 preview = stack.enter_context(storage.open(preview_path))
-            written = write_copy(self._sink, task.name, features, replace(metadata, source=source), preview)
+            metadata = metadata.updated(source, self._decider.provenance[name])
+            written = write_copy(self._sink, task.name, features, metadata, preview)
         stored = self._sink.stored(task.name, written.features)
         feature, reason = metadata.provenance.feature, escape_unprintable(action.reason)
         return Outcome(task.location, feature, "done", reason, stored, written.files, extractor_name=name)

@@ -24,6 +24,7 @@ from ...settings.parsing import get_model_name
 from ...storage.paths.locations import Location
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
+from .version_links import link_code_versions
 
 
 class PredictedFolder:
@@ -47,6 +48,7 @@ class PredictedFolder:
         self.has_outputs = bool(self._by_name)
         sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
         known = KnownVideos(run, features, self.open_index()) if has_folder else None
+        link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
         self.decider = UpdateDecider(extractors, sink, run, known, provenance)
 

@@ -11,6 +11,7 @@ from ...extraction import Extractor
 from ...inputs.row_columns import list_changed_columns
 from ...inputs.tasks import Task
 from ...outputs.base import Sink
+from ...outputs.code_versions import lacks_link
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
 from ...outputs.file_sink import FileSink
@@ -74,13 +75,16 @@ class UnchangedOutputs:
             return None
         outcomes = []
         for extractor in self._extractors:
-            found = self._sink.find_intact(task.name, self._provenance[extractor.name])
+            provenance = self._provenance[extractor.name]
+            found = self._sink.find_intact(task.name, provenance)
             if found is None:
                 return None
             entry, output = found
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
             if self._legacy.is_legacy(entry, extractor) or _has_other_cells(entry, task):
+                return None
+            if provenance.counts_as and lacks_link(entry.kind.provenance, provenance):
                 return None
             if self._known is not None:
                 self._known.add_unless_listed(entry)

@@ -4,6 +4,7 @@
     -----------------------------------------------------  ----------  ---------------------------------
     the same video and settings, files intact              SKIP        EXTRACT if it has a legacy defect
     the same, but with another path or modification time   UPDATE      EXTRACT if it has a legacy defect
+    the same, but without the run's `counts_as`            UPDATE      EXTRACT if it has a legacy defect
     the same, but files truncated or corrupt               EXTRACT     EXTRACT
     nothing, another format, or an interrupted write       EXTRACT     EXTRACT
     the reference tool's arrays, which match the run       SKIP        EXTRACT
@@ -42,6 +43,7 @@ from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
+from ...outputs.code_versions import lacks_link
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
@@ -107,6 +109,12 @@ class Action:
     @classmethod
     def conflict(cls, error: Exception, **details: Any) -> Action:
         return cls(Verb.CONFLICT, to_message(error), error=error, **details)
+
+    @property
+    def label(self) -> str:
+        """The action's name in a dry run. Adding `counts_as` to the metadata of an unchanged video counts as a skip."""
+        is_only_linked = self.verb is Verb.UPDATE and self.match is SourceMatch.SAME
+        return Verb.SKIP.value if is_only_linked else self.verb.value
 
     @property
     def writes(self) -> bool:
@@ -300,6 +308,14 @@ class UpdateDecider:
         remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
 
 
+def _update_if_unlinked(action: Action, provenance: Provenance) -> Action:
+    """Turn a SKIP into an UPDATE if the output was saved before its code was linked to the folder's other versions."""
+    if not provenance.counts_as or action.verb is not Verb.SKIP or action.output is None or action.lacks_metadata:
+        return action
+    stored = Provenance.from_json(action.output.features.record)
+    return replace(action, verb=Verb.UPDATE) if lacks_link(stored, provenance) else action
+
+
 def decide_by_name(
     sink: Sink,
     name: str,
@@ -338,7 +354,7 @@ def decide_by_name(
         cells=cells,
     )
     try:
-        return wanted.decide()
+        return _update_if_unlinked(wanted.decide(), provenance)
     except OutputError as error:
         return Action.conflict(error)
 

@@ -1,0 +1,126 @@
+"""Which versions of a user's model count as the same model in an output folder.
+
+Two versions are linked if they differ only in paths, or if a run with `assume_unchanged` has declared them equal:
+
+    output   settings.configuration   counts_as.configuration
+    a        1f3a (before an edit)
+    b        9c2e (after the edit)    1f3a
+
+The folder's log has the links, so later runs skip both outputs. Readers need no log, since they compare `counts_as`.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property
+from typing import Any
+
+from ..storage import Storage
+from ..storage.atomic_write import short_hash
+from .provenance import Provenance
+
+log = logging.getLogger(__name__)
+
+VERSIONS_LOG = ".video_features/code_versions"
+
+
+def get_code_settings(provenance: Provenance) -> dict[str, Any]:
+    """Return the compared settings that stand for code: the digest, and Python files that are declared as weights."""
+    settings = {"configuration": provenance.settings.get("configuration")}
+    for key, weights in provenance.weights.items():
+        if weights.file.endswith(".py"):
+            settings[f"weights of {key}"] = weights.sha256
+    return settings
+
+
+def list_versions(provenance: Provenance) -> set[str]:
+    """Return the ID of a model's code. A model that holds paths has a second ID, which leaves them out."""
+    settings = get_code_settings(provenance)
+    versions = {_hash_settings(settings)}
+    code = provenance.code
+    if code is not None and code.digest_without_paths:
+        settings["configuration"] = settings["configuration"].replace(code.digest, code.digest_without_paths)
+        versions.add(_hash_settings(settings))
+    return versions
+
+
+def _hash_settings(settings: Mapping[str, Any]) -> str:
+    return short_hash(json.dumps(settings, sort_keys=True), 16)
+
+
+def is_same_code(stored: Provenance, current: Provenance) -> bool:
+    """Return whether a stored output's code is the run's code, or is linked to it."""
+    return not list_versions(stored).isdisjoint(list_versions(current) | current.linked_versions)
+
+
+def lacks_link(stored: Provenance, current: Provenance) -> bool:
+    """Return whether readers would take an output that matches a run for the output of another model."""
+    if not current.counts_as:
+        return False
+    compared = stored.get_compared_settings()
+    return any(compared.get(name) != value for name, value in current.counts_as.items())
+
+
+@dataclass(frozen=True)
+class VersionLink:
+    """A line of the log. The fields are its JSON keys.
+
+    Attributes:
+        model: The `model_label`.
+        versions: IDs from `list_versions` that count as the same code.
+        counts_as: The `Provenance.counts_as` of these versions.
+        is_assumed: Whether `assume_unchanged` has linked the versions. Otherwise they differ only in paths.
+    """
+
+    model: str
+    versions: list[str]
+    counts_as: dict[str, Any]
+    is_assumed: bool
+
+
+class CodeVersions:
+    """The log of one output folder. It is read on first use, which raises OutputError if it is unreadable."""
+
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+
+    @cached_property
+    def links(self) -> list[VersionLink]:
+        links = []
+        for line in self._storage.read_appended(VERSIONS_LOG, 0).splitlines():
+            try:
+                links.append(VersionLink(**json.loads(line)))
+            except (ValueError, TypeError) as error:  # truncated by a kill
+                log.debug("Ignoring a line of %s: %s", VERSIONS_LOG, error)
+        return links
+
+    def save(self, link: VersionLink) -> None:
+        """Append a link. Raises WriteError."""
+        self._storage.append(VERSIONS_LOG, f"{json.dumps(asdict(link))}\n".encode())
+        vars(self).pop("links", None)  # read again, so that jobs that start together agree on the first link
+
+    def apply(self, provenance: Provenance) -> Provenance:
+        """Return the provenance with its `linked_versions` and `counts_as`, if it has any links."""
+        if "configuration" not in provenance.settings:
+            return provenance
+        links = self._find_links(provenance)
+        if not links:
+            return provenance
+        assumed = [link for link in links if link.is_assumed]
+        deciding = assumed[-1] if assumed else links[0]
+        versions = frozenset(version for link in links for version in link.versions)
+        return replace(provenance, linked_versions=versions, counts_as=provenance.counts_as | deciding.counts_as)
+
+    def _find_links(self, provenance: Provenance) -> list[VersionLink]:
+        """Return the links that lead to a model's version, directly or through other versions, oldest first."""
+        candidates = [link for link in self.links if link.model == provenance.model_label]
+        versions = list_versions(provenance)
+        while True:
+            links = [link for link in candidates if not versions.isdisjoint(link.versions)]
+            reached = versions.union(*(link.versions for link in links))
+            if reached == versions:
+                return links
+            versions = reached

@@ -1,0 +1,101 @@
+"""Before a run, links the version of each user's model to the versions that have computed the saved outputs.
+
+This carries out `assume_unchanged`. See `outputs.code_versions` for what is saved.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from ...errors import WriteError, pluralize
+from ...extraction import Extractor
+from ...messages import Message
+from ...outputs.base import Sink
+from ...outputs.code_versions import CodeVersions, VersionLink, get_code_settings, list_versions
+from ...outputs.file_names import get_model_folder
+from ...outputs.provenance import Provenance, WeightsMetadata
+from ...outputs.readers.layouts.discovery import list_first_outputs
+from ...settings import RunSettings
+from ...storage.paths.locations import Location
+from .conflicts import differs_only_in_code, list_untracked_checkpoints
+from .known_videos import list_run_outputs
+
+log = logging.getLogger(__name__)
+
+
+def link_code_versions(
+    extractors: Iterable[Extractor],
+    sink: Sink,
+    run: RunSettings,
+    get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None,
+    *,
+    is_dry_run: bool = False,
+) -> None:
+    """Add the links to the `vf_tracked` of each extractor of a user's model. A dry run saves no link."""
+    if sink.storage is None or sink.root is None:
+        return
+    versions = CodeVersions(sink.storage)
+    for extractor in extractors:
+        if extractor.vf_tracked is None:
+            continue
+        own = extractor.provenance(get_weights)
+        link = None
+        if run.assume_unchanged:
+            link = _link_to_saved_outputs(versions.apply(own), sink.root)
+        if link is None:
+            link = _link_to_other_paths(versions.apply(own))
+        if link is not None:
+            versions.links.append(link)
+            if not is_dry_run:
+                _save_link(versions, link)
+        linked = versions.apply(own)
+        counts_as = linked.counts_as | dict.fromkeys(_list_legacy_untracked(own, sink.root))
+        extractor.vf_tracked = replace(
+            extractor.vf_tracked, linked_versions=linked.linked_versions, counts_as=counts_as
+        )
+
+
+def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink | None:
+    """Return a link to the versions of all outputs that differ from the run only in code, if there are any."""
+    outputs = list_run_outputs(RunSettings(output_path=root), [current.feature])
+    kinds = Counter(output.entry.kind for output in outputs if output.entry.kind_text)
+    accepted = [kind for kind, _ in kinds.most_common() if differs_only_in_code(kind.provenance, current)]
+    if not accepted:
+        return None
+    count = pluralize(sum(kinds[kind] for kind in accepted), "saved output")
+    log.info("Assuming that %s is unchanged for %s", current.model_label, count)
+    versions = list_versions(current).union(*(list_versions(kind.provenance) for kind in accepted))
+    most_common = accepted[0].provenance.get_compared_settings()
+    counts_as = {name: most_common.get(name) for name in get_code_settings(current)}
+    return VersionLink(current.model_label, sorted(versions), counts_as, is_assumed=True)
+
+
+def _link_to_other_paths(current: Provenance) -> VersionLink | None:
+    """On the first run of a model that holds paths, return the link by which runs with other paths will find it."""
+    versions = list_versions(current)
+    if len(versions) == 1 or current.linked_versions:
+        return None
+    return VersionLink(current.model_label, sorted(versions), get_code_settings(current), is_assumed=False)
+
+
+def _save_link(versions: CodeVersions, link: VersionLink) -> None:
+    try:
+        versions.save(link)
+    except WriteError as error:  # a run in a read-only folder may have nothing else to write
+        level = logging.WARNING if link.is_assumed else logging.DEBUG
+        log.log(level, Message("{}; later runs may need {assume_unchanged}", error, assume_unchanged=True))
+
+
+def _list_legacy_untracked(current: Provenance, root: Location) -> list[str]:
+    """Return the checkpoints that readers must not compare, because the folder's legacy outputs did not record them."""
+    if len(current.weights) < 2:
+        return []
+    for output in list_first_outputs(root, get_model_folder(current), 1):
+        if output.stored_metadata is not None:
+            stored = output.stored_metadata.provenance
+            left_out = [name for name, value in stored.counts_as.items() if value is None]
+            return left_out + list_untracked_checkpoints(stored, current)
+    return []

@@ -1,0 +1,274 @@
+"""What counts as a change of a user's model, and how `assume_unchanged` overrules a change."""
+
+import hashlib
+import importlib
+import json
+import shutil
+import sys
+from pathlib import Path
+
+import numpy as np
+import PIL.Image
+import pytest
+from torch import nn
+
+from support.media.media_files import write_audio
+from support.running import run_cli
+from video_features import SettingsError, extract, load_features, plan, status
+from video_features.outputs.provenance import Provenance
+
+TOY = """
+from pathlib import Path
+import numpy as np
+from video_features.models.base import VideoModel
+from video_features.settings import VideoModelSettings, setting
+from video_features.weights import Weights
+{top}
+class Toy(VideoModel):
+    name = "toy"
+    {body}
+    def read(self, video):
+        return video.num_frames
+    def compute(self, model, frames):
+        return {result}
+"""
+LEVEL = """
+from pathlib import Path
+from torch import nn
+from video_features.models.base import AudioModel
+from video_features.weights import Weights
+
+class Level(AudioModel):
+    name = "level"
+    sample_rate = 8000
+    window_seconds = 1.0
+    hop_seconds = float(Path("hop.txt").read_text())
+    weights = Weights(path=__file__)
+    def build_model(self, checkpoint):
+        return nn.AdaptiveAvgPool1d(4)
+"""
+SETTINGS = {"source_fps": 4, "output": "out", "device": "cpu"}
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    """The videos a, b and c have 1, 2 and 3 frames."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    Path("code").mkdir()
+    for count, name in enumerate("abc", 1):
+        Path(name).mkdir()
+        for index in range(count):
+            PIL.Image.new("RGB", (8, 8), (count, 9, 9)).save(f"{name}/{index}.png")
+    yield
+    sys.modules.pop("toy_helper", None)
+
+
+def write_toy(result="frames", top="", body=""):
+    Path("code/toy.py").write_text(TOY.format(result=result, top=top, body=body))
+    return "code/toy.py"
+
+
+def run_file(path):
+    namespace = {"__name__": "__main__", "__file__": str(Path(path).absolute())}
+    exec(Path(path).read_text(), namespace)
+    return namespace
+
+
+def run(model, videos="a", **settings):
+    return [outcome.status for outcome in extract(list(videos), model, **SETTINGS, **settings)]
+
+
+def get_conflict(model, video="a", **settings):
+    (outcome,) = extract(video, model, **SETTINGS, **settings)
+    assert outcome.status == "failed"
+    return outcome.reason
+
+
+def load_provenance(video):
+    return Provenance.from_json(load_features("out", video=video).record)
+
+
+def count_models(videos):
+    """Count the models that readers of the folder see."""
+    provenances = map(load_provenance, videos)
+    return len({(one.get_fingerprint(), json.dumps(one.get_compared_settings())) for one in provenances})
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet", "safetensors"])
+def test_assume_unchanged_keeps_outputs_in_this_run_and_in_later_runs(format):
+    def get_actions(**settings):
+        return [one.actions["toy"] for one in plan(["a", "b"], toy, format=format, **SETTINGS, **settings)]
+
+    assert run(write_toy("6 // (2 - frames)"), "ab", format=format) == ["done", "failed"]
+    toy = write_toy("6 // max(2 - frames, 1)")
+    assert run(toy, "ab", format=format) == ["failed", "done"]
+    assert "(changed: toy.py); set assume_unchanged=True" in get_conflict(toy, format=format)
+    assert get_actions(assume_unchanged=True) == ["skip", "skip"]
+    assert get_actions() == ["fail", "skip"]
+
+    assert run(toy, "ab", format=format, assume_unchanged=True) == ["skipped", "skipped"]
+    assert get_actions() == ["skip", "skip"]
+    assert run(toy, "abc", format=format) == ["skipped", "skipped", "done"]
+    (report,) = status("out")
+    assert (report.done, report.conflicting) == (3, {})
+    a, b, c = (load_provenance(video).settings["configuration"] for video in "abc")
+    assert a != b == c
+    assert count_models("abc") == 1
+
+    assert run(write_toy("6"), "abc", format=format) == ["failed"] * 3
+    assert run(toy, "a", format=format, assume_unchanged=True) == ["skipped"]
+    assert run(toy, "abc", format=format) == ["skipped"] * 3
+
+
+@pytest.mark.slow
+def test_assume_unchanged_from_a_config_file_reaches_workers():
+    run(write_toy())
+    Path("run.yaml").write_text("assume_unchanged: true\nsource_fps: 4\n")
+    run_cli("extract", write_toy("+frames"), "a", "b", "--config", "run.yaml", "--isolate", "-o", "out")
+    assert count_models("ab") == 1
+    assert not any("assume" in path.read_text() for path in Path("out/configs").iterdir())
+
+
+def test_assume_unchanged_covers_neither_weights_nor_settings():
+    body = "weights = Weights(path='w.txt')"
+    Path("w.txt").write_text("1")
+    run(write_toy(body=body))
+    toy = write_toy("+frames", body=body)
+    assert "dtype" in get_conflict(toy, assume_unchanged=True, dtype="float16")
+    Path("w.txt").write_text("22")
+    assert "other weights" in get_conflict(toy, assume_unchanged=True)
+
+
+def test_assume_unchanged_does_not_cover_the_weights_of_a_global_module():
+    cell = run_file(write_toy("net.bias", top="import torch\nnet = torch.nn.Linear(1, 1)"))
+    assert run(cell["Toy"]) == ["done"]
+    cell["net"].bias.data += 1
+    assert "other weights" in get_conflict(cell["Toy"], assume_unchanged=True)
+
+
+def test_assume_unchanged_covers_a_comment_but_neither_time_steps_nor_results():
+    def write_level(hop, source):
+        Path("hop.txt").write_text(hop)
+        Path(f"level{hop}.py").write_text(source)
+        return f"level{hop}.py"
+
+    write_audio(Path("a.wav"), np.arange(16000, dtype=np.int16)[:, None], rate=8000)
+    assume = {"assume_unchanged": True, "runtime": "torch"}
+    assert run(write_level("1", LEVEL), ["a.wav"], runtime="torch") == ["done"]
+    assert "hop_seconds was 1 and is 0.5" in get_conflict(write_level("0.5", LEVEL), "a.wav", **assume)
+    assert "other results" in get_conflict(write_level("1", LEVEL.replace("Avg", "Max")), "a.wav", **assume)
+    assert run(write_level("1", LEVEL + "# a comment"), ["a.wav"], **assume) == ["skipped"]
+
+
+def test_class_resumes_after_its_folder_has_moved():
+    Path("code/w.txt").write_text("1")
+    toy = write_toy(body="folder = Path(__file__).parent; weights = Weights(path=folder / 'w.txt')")
+    run(run_file(toy)["Toy"])
+    Path("code").rename("moved")
+    assert run(run_file("moved/toy.py")["Toy"], "ab") == ["skipped", "done"]
+    assert count_models("ab") == 1
+
+
+def test_path_of_an_undeclared_checkpoint_still_counts():
+    run(run_file(write_toy(body="file = Path('first.pt').absolute()"))["Toy"])
+    assert "changed: file)" in get_conflict(run_file(write_toy(body="file = Path('last.pt').absolute()"))["Toy"])
+
+
+def test_path_in_a_module_is_no_change():
+    module = nn.AdaptiveAvgPool2d(1)
+    module.loaded_from = str(Path("job1/best.pt").absolute())
+    run(module)
+    module.loaded_from = str(Path("job2/best.pt").absolute())
+    assert run(module) == ["skipped"]
+
+
+def test_globals_count_only_if_the_user_changes_them():
+    top = "generator, seen, scale = np.random.default_rng(0), set(), 1"
+    cell = run_file(write_toy("seen.add(frames) or scale * generator.random()", top=top))
+    run(cell["Toy"])
+    assert run(cell["Toy"], "ab") == ["skipped", "done"]
+    assert run(cell["Toy"], "abc") == ["skipped", "skipped", "done"]
+    cell["scale"] = 2
+    assert "changed: compute)" in get_conflict(cell["Toy"])
+
+
+def test_weights_may_be_a_folder():
+    Path("tuned/text").mkdir(parents=True)
+    Path("tuned/text/w.txt").write_text("7")
+    toy = write_toy("np.loadtxt(self.checkpoint / 'text/w.txt')", body="weights = Weights(path='tuned')")
+    run(toy)
+    listing = f"{hashlib.sha256(b'7').hexdigest()}  text/w.txt\n"
+    assert load_provenance("a").weights["toy"].sha256 == hashlib.sha256(listing.encode()).hexdigest()
+    shutil.copytree("tuned", "copy")
+    Path("copy/.lock").touch()
+    assert run(toy, weights="copy") == ["skipped"]
+    Path("tuned/text/w.txt").write_text("22")
+    assert "other weights" in get_conflict(toy)
+
+
+def write_toy_with_two_checkpoints():
+    Path("one").write_text("1")
+    Path("two").write_text("1")
+    return write_toy(body="selects_model = False; weights = {name: Weights(path=name) for name in ('one', 'two')}")
+
+
+def test_every_declared_checkpoint_counts():
+    toy = write_toy_with_two_checkpoints()
+    run(toy)
+    Path("two").write_text("22")
+    assert status("out")[0].conflicting
+    assert "other weights" in get_conflict(toy)
+
+
+def test_legacy_output_with_only_the_first_checkpoint_counts_as_done():
+    toy = write_toy_with_two_checkpoints()
+    run(toy)
+    (sidecar,) = Path("out/toy").glob("*.json")
+    metadata = json.loads(sidecar.read_text())
+    del metadata["code"], metadata["weights"]["toy/two"]
+    sidecar.write_text(json.dumps(metadata))
+    assert run(toy, "ab") == ["skipped", "done"]
+    assert count_models("ab") == 1
+
+
+def test_file_of_a_setting_counts_by_content():
+    toy = write_toy(body="class Settings(VideoModelSettings): labels: Path = setting(Path('labels'), 'Labels.')")
+    Path("labels").write_text("dog")
+    run(toy)
+    assert run(toy, labels=shutil.copy("labels", "copy")) == ["skipped"]
+    Path("labels").write_text("horse")
+    assert "labels had a file with other content" in get_conflict(toy)
+
+
+@pytest.mark.parametrize(("body", "expected"), [("", 1), ("weights = Weights(path=__file__)", 0)])
+def test_skipping_without_a_checkpoint_warns_once(body, expected, caplog):
+    run(write_toy(body=body), "ab")
+    run("code/toy.py", "ab")
+    assert caplog.text.count("Weights(path=") == expected
+
+
+@pytest.mark.parametrize("has_bytecode_cache", [True, False])
+def test_outputs_of_a_stale_helper_do_not_pass_for_the_new_code(has_bytecode_cache, monkeypatch, caplog):
+    monkeypatch.setattr(sys, "dont_write_bytecode", not has_bytecode_cache)
+    source = "N = {}\ndef score(): return N" if has_bytecode_cache else "def score(): return {}"
+    Path("code/toy_helper.py").write_text(source.format(1))
+    monkeypatch.syspath_prepend(Path("code").absolute())
+    cell = run_file(write_toy("toy_helper.score()", top="import toy_helper"))
+    Path("code/toy_helper.py").write_text(source.format(22))
+    assert run(cell["Toy"]) == ["done"]
+    assert "toy_helper.py has changed since it was imported" in caplog.text
+    importlib.reload(cell["toy_helper"])
+    assert run(cell["Toy"]) == ["failed"]
+
+
+def test_importlib_finds_a_module_beside_the_file():
+    Path("code/toy_helper.py").write_text("SIZE = 7")
+    run(write_toy("importlib.import_module('toy_helper').SIZE", top="import importlib"))
+    assert load_features("out", video="a").values["toy"].tolist() == [7]
+
+
+@pytest.mark.parametrize("body", ["def __init__(self): pass", "def __init__(self, size=3): self.size = size"])
+def test_constructor_that_drops_the_settings_is_explained(body):
+    with pytest.raises(SettingsError, match=r"super\(\).__init__\(settings\)"):
+        run(write_toy(body=body))
