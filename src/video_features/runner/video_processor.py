@@ -17,7 +17,7 @@ from ..extraction import Extractor
 from ..extraction.inference.batching import Batcher
 from ..extraction.inference.model_host import get_model_host
 from ..extraction.pipelines.base import Pipeline, PipelineContext
-from ..extraction.pipelines.compute_thread import ComputeThread
+from ..extraction.pipelines.compute_thread import ComputeThread, WaitCallback
 from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup, group_by_pass
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
@@ -169,7 +169,7 @@ class VideoProcessor:
                 extractor.load_on(device)
         self._is_loaded = True
 
-    def read(self, task: Task, on_progress: ProgressCallback) -> VideoInProgress:
+    def read(self, task: Task, on_progress: ProgressCallback, on_wait: WaitCallback | None = None) -> VideoInProgress:
         """Decode a video to its end, for every feature that is not done yet.
 
         The file is identified before it is opened and after it was read, so its metadata names what was decoded.
@@ -177,10 +177,12 @@ class VideoProcessor:
         Args:
             task: The video and its output name.
             on_progress: Called while decoding, with the video's `finished_seconds` and its duration or None.
+            on_wait: Called when decoding starts and stops waiting for an earlier task to be computed.
 
         Returns:
             The video, whose last windows may still wait in `batches`. Its `finish` method writes the features.
         """
+        self._compute_thread.start_video(task.index, on_wait)
         task = task.identify_again()
         video = VideoInProgress(task, self.decider)
         decision = self.decider.look_up(task)

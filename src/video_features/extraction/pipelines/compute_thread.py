@@ -17,6 +17,7 @@ from ..._utils.signals import raise_if_stopped
 POLL_SECONDS = 0.2
 
 Result = TypeVar("Result")
+WaitCallback = Callable[[int | None], object]  # gets the index of the awaited video, and None when the wait has ended
 
 
 class ComputeThread:
@@ -28,18 +29,41 @@ class ComputeThread:
     def __init__(self) -> None:
         self._executor = ThreadPoolExecutor(1, "compute")
         self._latest: Future[Any] | None = None
+        self._computing_index = 0  # the video of `_latest`
+        self._reading_index = 0
+        self._on_wait: WaitCallback | None = None
+
+    def start_video(self, index: int, on_wait: WaitCallback | None) -> None:
+        """Announce the video that is read next. `on_wait` is called if that video is held up by an earlier video."""
+        self._reading_index = index
+        self._on_wait = on_wait
+
+    @property
+    def is_busy(self) -> bool:
+        return self._latest is not None and not self._latest.done()
 
     def submit(self, compute: Callable[[], Result]) -> Future[Result]:
         """Wait for the previous call first, so that no more than two inputs are in memory."""
         self.wait()
         self._latest = self._executor.submit(compute)
+        self._computing_index = self._reading_index
         return self._latest
 
     def wait(self) -> None:
-        while self._latest is not None and not self._latest.done():
-            raise_if_stopped()
-            wait([self._latest], POLL_SECONDS)
+        if self._latest is None:
+            return
+        wait([self._latest], POLL_SECONDS)  # a short wait is not worth a report
+        if self.is_busy:
+            self._report_wait(self._computing_index)
+            while self.is_busy:
+                raise_if_stopped()
+                wait([self._latest], POLL_SECONDS)
+            self._report_wait(None)
         self._latest = None
+
+    def _report_wait(self, index: int | None) -> None:
+        if self._on_wait is not None and self._computing_index != self._reading_index:
+            self._on_wait(index)
 
 
 _overlapping_thread: ContextVar[ComputeThread | None] = ContextVar("overlapping_thread", default=None)

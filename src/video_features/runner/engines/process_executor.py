@@ -1,4 +1,4 @@
-"""Runs tasks in worker processes, one per device, so that a decoder that crashes or hangs fails only one video."""
+"""Runs tasks in worker processes, one per device, so that a crash or a hang fails only one video."""
 
 from __future__ import annotations
 
@@ -32,6 +32,7 @@ from .worker_loop import (
     ModelsLoaded,
     ProbeModels,
     ReadProgress,
+    ReadWaiting,
     StartFailed,
     TaskDone,
     VideoRead,
@@ -66,6 +67,9 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
 
 class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     """Runs and supervises one worker process per device.
+
+    A process works on several videos at once, so the cause of a crash or a timeout may be unclear. Each retried video
+    therefore has its process to itself.
 
     Args:
         threads: CPU threads if there is only one process, by default all. Several processes share the cores evenly.
@@ -125,6 +129,8 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         ]
 
     def _has_room(self, process: _WorkerProcess) -> bool:
+        if process.tasks and self._is_retry(process.tasks[0]):
+            return False
         return process.reading is None and len(process.tasks) < self._max_in_progress
 
     def _dispatch(self, process: _WorkerProcess, task: Task) -> None:
@@ -136,7 +142,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     def _assign(self) -> None:
         for process in self._processes:
-            task = self._retries.take(process, self._processes) if self._has_room(process) else None
+            task = None if process.tasks else self._retries.take(process, self._processes)
             if task is not None:
                 self._dispatch(process, task)
 
@@ -158,17 +164,22 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         match message:
             case ModelsLoaded():
                 process.is_ready = True
-                process.reading_since = process.last_message_at
+                process.timed_since = process.last_message_at
                 process.failed_starts = 0
                 self._observer.ready(process.name, message.device)
             case ReadProgress():
                 self._observer.progress(process.name, process.suspect, message.seconds, message.length)
+            case ReadWaiting():
+                process.awaited = next((task for task in process.tasks if task.index == message.task_index), None)
+                if message.task_index is None:
+                    process.timed_since = process.last_message_at
             case VideoRead():
                 process.reading = None
                 self._observer.idle(process.name)
             case ComputeProgress():
                 self._observer.progress(process.name, process.tasks[0], message.seconds, message.length)
             case TaskDone():
+                process.timed_since = process.last_message_at
                 self._observer.timed(message.seconds)
                 self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)
                 if message.is_exiting:
@@ -183,11 +194,12 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         tasks = process.tasks
         process.tasks = deque()
         process.reading = None
+        process.awaited = None
         self._observer.idle(process.name)
         return tasks
 
     def _handle_exit(self, process: _WorkerProcess) -> None:
-        """Retry the tasks of a dead process, suspecting the one that it was decoding."""
+        """Retry the tasks of a dead process, suspecting the task that it was decoding or waiting for."""
         suspect, was_ready = process.suspect, process.is_ready
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
         cause = self._kill(process)
@@ -230,8 +242,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 continue
             if wait([process.channel.connection], 0):  # not stalled: messages arrived while another one was killed
                 continue
-            reading_seconds = now - process.reading_since if process.reading is not None else 0.0
-            if time_limit is not None and reading_seconds > time_limit:
+            if time_limit is not None and now - process.timed_since > time_limit:
                 self._kill_timed_out(
                     process, Message("not done within {time_limit_seconds}", time_limit_seconds=time_limit)
                 )
@@ -243,12 +254,17 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._kill_timed_out(process, reason)
 
     def _kill_timed_out(self, process: _WorkerProcess, reason: str) -> None:
-        """Kill a process, fail the task that it is stuck on, and requeue its other tasks."""
-        suspect = process.suspect
+        """Kill a process, fail the task that it is stuck on if that task is known, and requeue the other tasks."""
+        culprit = process.tasks[0] if len(process.tasks) == 1 else process.awaited
         self._kill(process)
-        self._fail(process, suspect, reason)
-        others = [task for task in self._take_tasks(process) if task is not suspect]
-        self._requeue(process, others)
+        tasks = self._take_tasks(process)
+        if culprit is None:
+            first = escape_unprintable(tasks[0].location)
+            log.warning(Message("{} and {} more: {}; retrying each video alone", first, len(tasks) - 1, reason))
+        else:
+            tasks.remove(culprit)
+            self._fail(process, culprit, reason)
+        self._requeue(process, tasks)
 
     def _kill(self, process: _WorkerProcess) -> str:
         """Kill a process, remove its partially written files, and return a description of its exit."""
@@ -273,12 +289,16 @@ class _WorkerProcess(Worker):
     Attributes:
         tasks: The tasks in progress, oldest first.
         reading: The task that the process is decoding, or decodes next.
+        awaited: The earlier task that is being computed, while `reading` waits for it.
+        timed_since: The start of the time limit. It restarts when a task begins, ends or stops waiting, so that no
+            task is charged for the time of another task.
     """
 
     device: str | None
     tasks: deque[Task] = field(default_factory=deque)
     reading: Task | None = None
-    reading_since: float = 0.0  # time.monotonic()
+    awaited: Task | None = None
+    timed_since: float = 0.0  # time.monotonic()
     last_message_at: float = 0.0  # time.monotonic()
     is_ready: bool = False
     failed_starts: int = 0
@@ -304,7 +324,7 @@ class _WorkerProcess(Worker):
     @property
     def suspect(self) -> Task:
         """The task to suspect if the process crashes or hangs."""
-        return self.reading or self.tasks[0]
+        return self.awaited or self.reading or self.tasks[0]
 
     def start(self, config: WorkerConfig, threads: int | None) -> None:
         """Start the process, or reuse the probe process, and have it load the models."""
@@ -316,7 +336,7 @@ class _WorkerProcess(Worker):
     def send_task(self, task: Task) -> None:
         self.tasks.append(task)
         self.reading = task
-        self.reading_since = self.last_message_at = time.monotonic()
+        self.timed_since = self.last_message_at = time.monotonic()
         with suppress(ChannelClosed):  # a dead process is detected by the next read
             self.channel.send(task)
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import threading
+import time
 from collections.abc import Iterator
 from queue import Empty
 
 from ..._utils.message_queue import MessageQueue
 from ..._utils.signals import set_stop_condition
-from ...errors import VideoFeaturesError
+from ...errors import VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
+from ...messages import Hint, Message
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -23,6 +26,8 @@ from .worker_loop import (
     WorkerStopped,
     run_worker_loop,
 )
+
+log = logging.getLogger(__name__)
 
 STOP_SECONDS = 0.8  # how long `shutdown` waits for the thread, so that Ctrl-C takes less than a second
 
@@ -43,6 +48,7 @@ class ThreadExecutor:
         self._submitted: MessageQueue[Task | None] = MessageQueue()  # None wakes the thread for shutdown
         self._messages: MessageQueue[WorkerMessage] = MessageQueue()
         self._is_stopping = False
+        self._silent_since: float | None = None  # time.monotonic(); None once the silence has been reported
 
     def has_room(self) -> bool:
         return self._reading is None and len(self._tasks) < self._max_in_progress
@@ -55,6 +61,7 @@ class ThreadExecutor:
             self._thread.start()
         self._tasks.append(task)
         self._reading = task
+        self._silent_since = time.monotonic()
         self._submitted.put(task)
 
     def completed(self, timeout: float | None = None) -> Iterator[Completed]:
@@ -64,10 +71,12 @@ class ThreadExecutor:
             try:
                 message = self._messages.get(timeout=wait_seconds)
             except Empty:
+                self._warn_if_stalled()
                 self._observer.waiting()
                 if timeout is None:
                     continue
                 return
+            self._silent_since = time.monotonic()
             if isinstance(message, TaskDone):
                 self._observer.timed(message.seconds)
                 yield Completed(self._tasks.pop(0), message.outcomes)
@@ -86,6 +95,16 @@ class ThreadExecutor:
             # The thread stops at its next frame. If a decoder or a server hangs, do not block the caller: the thread
             # stops whenever that call returns.
             self._thread.join(STOP_SECONDS)
+
+    def _warn_if_stalled(self) -> None:
+        """A thread cannot be killed, so a video that hangs can only be reported."""
+        limit = self._processor.decider.run.stall_limit_seconds
+        if self._silent_since is None or time.monotonic() - self._silent_since <= limit:
+            return
+        self._silent_since = None
+        locations = escape_unprintable(", ".join(task.location for task in self._tasks))
+        hint = Hint("with {isolate}, a video that hangs fails, and the run continues", isolate=True)
+        log.warning(Message("{}: no progress for {:g} s, still waiting", locations, limit, hints=[hint]))
 
     def _handle(self, message: WorkerMessage) -> None:
         worker = str(self._device)

@@ -6,7 +6,8 @@ process exchange these messages, over a `Channel` or a queue:
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
     LoadModels             ModelsLoaded or StartFailed               processes only
-    Task                   ReadProgress ..., VideoRead,              the next task may follow `VideoRead`
+    Task                   ReadProgress or ReadWaiting ...,
+                           VideoRead,                                the next task may follow `VideoRead`
                            ComputeProgress ..., TaskDone
 """
 
@@ -81,6 +82,13 @@ class ReadProgress:
 
 
 @dataclass(frozen=True)
+class ReadWaiting:
+    """Decoding waits until an earlier task is computed. The task's index is None once decoding continues."""
+
+    task_index: int | None
+
+
+@dataclass(frozen=True)
 class VideoRead:
     """The latest task is fully decoded. Its last embeddings may still be pending."""
 
@@ -117,7 +125,15 @@ class WorkerFailed:
 
 
 WorkerMessage = (
-    ProbeDone | ModelsLoaded | ReadProgress | VideoRead | ComputeProgress | TaskDone | StartFailed | WorkerFailed
+    ProbeDone
+    | ModelsLoaded
+    | ReadProgress
+    | ReadWaiting
+    | VideoRead
+    | ComputeProgress
+    | TaskDone
+    | StartFailed
+    | WorkerFailed
 )
 Receive = Callable[[float | None], Task | None]  # takes a timeout (None: wait forever); returns None when it expires
 Send = Callable[[WorkerMessage], object]
@@ -222,7 +238,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
             timeout = LINGER_SECONDS if in_progress else None
             task = receive(timeout)
             if task is not None:
-                in_progress.append(processor.read(task, report))
+                in_progress.append(processor.read(task, report, lambda index: send(ReadWaiting(index))))
                 send(VideoRead())
             else:
                 processor.batches.flush_all()

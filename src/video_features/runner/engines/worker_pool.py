@@ -109,6 +109,9 @@ class WorkerPool(ABC, Generic[W]):
         else:
             self._complete(task, outcomes, is_workers_fault=False)
 
+    def _is_retry(self, task: Task) -> bool:
+        return task.index in self._deaths
+
     def _attribute(self, outcomes: list[Outcome], worker: W) -> list[Outcome]:
         """Name the worker in its outcomes, if it may be on another machine."""
         return [replace(outcome, worker=worker.name) for outcome in outcomes] if self.is_remote else outcomes
