@@ -430,6 +430,11 @@ class Extractor:
         return result
 
     @property
+    def vf_is_deterministic(self) -> bool:
+        """Whether identical videos are known to get identical features, so that a run may copy their outputs."""
+        return True
+
+    @property
     def vf_output_spec(self) -> OutputSpec:
         """What is known about the outputs without running the model."""
         return StreamOutputSpec(self)

@@ -1,4 +1,7 @@
-"""Tracks which cells of a video's row a model reads, and hashes those cells so that a rerun detects changes."""
+"""Tracks which cells of a video's row a model reads, and hashes those cells so that a rerun detects changes.
+
+`video.path` and `video.name` count as two more cells.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,14 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ..errors import SettingsError
+from ..media import Identity
 from ..messages import Message
 from ..storage.atomic_write import short_hash
 
 ALL_NAMES = ""  # in place of a column's name: the list of all names
 ABSENT = ""  # in place of a digest: the row has no such column
+CELL_BY_PROPERTY = {"path": "<video.path>", "name": "<video.name>"}  # saved in place of a column's name
+FILE_CELLS = frozenset(CELL_BY_PROPERTY.values())
 
 
 class UnknownCells(dict[str, Any]):
@@ -22,15 +28,21 @@ class UnknownCells(dict[str, Any]):
 class RowColumns(Mapping[str, Any]):
     """A read-only row that records which columns are looked up, even if they do not exist."""
 
-    def __init__(self, cells: Mapping[str, Any] | None) -> None:
+    def __init__(self, cells: Mapping[str, Any] | None, *, has_segment_table: bool = False) -> None:
+        self._has_segment_table = has_segment_table
         self._cells = {} if cells is None else cells
         self._read_names: set[str] = set()
 
     def __getitem__(self, name: str) -> Any:
         self._note(name)
-        if name not in self._cells:
-            raise KeyError(f"no column {name}; this video has {', '.join(self._cells) or 'none'}")
-        return copy.deepcopy(self._cells[name])
+        if name in self._cells:
+            return copy.deepcopy(self._cells[name])
+        if self._has_segment_table:
+            raise KeyError(
+                f"no column {name}: video.columns does not include the columns of a segment table; "
+                "to read them, pass that table as the list of videos instead"
+            )
+        raise KeyError(f"no column {name}; this video has {', '.join(self._cells) or 'none'}")
 
     def __iter__(self) -> Iterator[str]:
         self._note(ALL_NAMES)
@@ -46,8 +58,12 @@ class RowColumns(Mapping[str, Any]):
     def __deepcopy__(self, memo: object) -> RowColumns:
         return self  # lookups in a copy would go unnoticed
 
-    def hash_read_cells(self) -> dict[str, str]:
-        digests = hash_cells(self._cells)
+    def note_file_property(self, name: str) -> None:
+        """Record that the model has read the video's "path" or "name"."""
+        self._read_names.add(CELL_BY_PROPERTY[name])
+
+    def hash_read_cells(self, identity: Identity) -> dict[str, str]:
+        digests = hash_cells(add_file_cells(self._cells, identity))
         return {name: digests.get(name, ABSENT) for name in sorted(self._read_names)}
 
     def _note(self, name: str) -> None:
@@ -57,10 +73,15 @@ class RowColumns(Mapping[str, Any]):
         self._read_names.add(str(name))
 
 
+def add_file_cells(cells: Mapping[str, Any] | None, identity: Identity) -> dict[str, Any]:
+    """Return the cells of a video's row, together with the video's path and name."""
+    return {**(cells or {}), CELL_BY_PROPERTY["path"]: identity.address, CELL_BY_PROPERTY["name"]: identity.name}
+
+
 def hash_cells(cells: Mapping[str, Any] | None) -> dict[str, str]:
     """Return a digest of each cell. The cells themselves may be long or private."""
     cells = cells or {}
-    values = {**cells, ALL_NAMES: list(cells)}
+    values = {**cells, ALL_NAMES: [name for name in cells if name not in FILE_CELLS]}
     return {name: short_hash(json.dumps(value, default=_to_json), 16) for name, value in values.items()}
 
 

@@ -351,9 +351,10 @@ class VideoModel(ModelFamily):
 
     @abstractmethod
     def read(self, video: VideoReader) -> Any:
-        """Return the `inputs` of `compute`. In a run, another thread computes the previous video meanwhile.
+        """Return the `inputs` of `compute`.
 
-        The video is closed afterwards, unless the result is a generator or the video itself.
+        In a run, another thread computes the previous video meanwhile, unless both methods use the same mutable
+        attribute. The video is closed afterwards, unless the result contains a generator or the video itself.
         """
 
     @abstractmethod

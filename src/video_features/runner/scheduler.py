@@ -236,7 +236,7 @@ class Scheduler:
 
     def _claim_and_decide(self, task: Task) -> Decision | None:
         """Claim a task's outputs, and decide again under the claim. Returns None if the task has to wait."""
-        if self._decider.sink.root is not None and self._copies.hold_back(task, self._claims.held_elsewhere):
+        if self._decider.reuses_copies and self._copies.hold_back(task, self._claims.held_elsewhere):
             self._order.reserve(task)
             return None
         if not self._claims.claim(task):

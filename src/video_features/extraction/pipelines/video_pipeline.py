@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import gc
+import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.logs import log_traceback
+from ...errors import iter_causes
 from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, Track
 from ...media.timeline.segments import Segment
@@ -15,14 +19,18 @@ from ...outputs.provenance import (
     OWN_CODE_RUNTIME,
 )
 from ...results import Features
+from ...runtimes.devices import is_out_of_memory
 from ..segments.segmentation import Segmentation
 from ..whole_video.computed_steps import ComputedSteps
+from ..whole_video.shared_state import list_parts
 from .base import Pipeline, PipelineContext, PositionCallback
 from .compute_thread import reading_ahead_of
 from .result_builder import ResultBuilder
 
 if TYPE_CHECKING:
     from ..whole_video.video_extractor import VideoExtractor
+
+log = logging.getLogger(__name__)
 
 
 class VideoPipeline(Pipeline):
@@ -37,13 +45,13 @@ class VideoPipeline(Pipeline):
     ) -> None:
         self._extractor = extractor
         self._source = source
-        self._columns = RowColumns(context.cells)
+        self._columns = RowColumns(context.cells, has_segment_table=extractor.table is not None)
         self._thread = context.compute_thread
         self._segmentation = segmentation
         self._segments = [source.segment or Segment()] if segmentation is None else segmentation.segments
         self._tracks = [extractor.track(source)]
         self._builder = ResultBuilder(source, segmentation)
-        self._results: list[Future[ComputedSteps]] = []  # one per segment
+        self._results: list[Future[ComputedSteps | Exception]] = []  # one per segment
         self._is_streamed = False  # `compute` reads the frames, and so needs the open video
         self._error: Exception | None = None
 
@@ -53,7 +61,7 @@ class VideoPipeline(Pipeline):
                 self._read_segment(segment, on_progress)
             self._builder.describe_source(self._tracks)
         except Exception as error:
-            self._error = error
+            self._error = self._drop_tracebacks(error)
 
     @property
     def computed_share(self) -> float:
@@ -71,13 +79,19 @@ class VideoPipeline(Pipeline):
     def finish(self) -> Features | Exception:
         if self._error is not None:
             return self._error
+        parts = []
+        for future in self._results:
+            result = future.result()
+            if isinstance(result, Exception):
+                return result
+            parts.append(result)
         try:
-            return self._build_features([result.result() for result in self._results])
+            return self._build_features(parts)
         except Exception as error:
             return error
 
     def cancel(self) -> None:
-        """A running `compute` cannot be stopped. Drop its result, or its error, whose traceback holds the frames."""
+        """A running `compute` cannot be stopped. Drop its result or its error."""
         self._results = []
         self._error = None
 
@@ -87,22 +101,58 @@ class VideoPipeline(Pipeline):
         with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
             start = video.start_seconds
             end = video.end_seconds
-            with reading_ahead_of(self._thread):
-                inputs = self._extractor.call_read(video, self._source.location)
+            inputs = self._read_inputs(video)
             compute = partial(self._compute, inputs, segment, start, end)
-            self._is_streamed = isinstance(inputs, Iterator | VideoReader)
-            if self._thread is None or self._is_streamed:
+            parts = list_parts([inputs])
+            self._is_streamed = any(isinstance(part, Iterator | VideoReader) for part in parts)
+            if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(parts):
                 self._results.append(self._compute_now(compute))
             else:
-                self._results.append(self._thread.submit(compute))
+                video.close()  # if `compute` still uses the video, it must fail every time, and not by chance
+                self._results.append(self._thread.submit(partial(self._compute_or_return_error, compute)))
         on_progress(end)
 
-    def _compute_now(self, compute: Callable[[], ComputedSteps]) -> Future[ComputedSteps]:
+    def _read_inputs(self, video: VideoReader) -> Any:
+        """Call `read`. If the GPU runs out of memory during the previous `compute`, wait and call `read` again."""
+        read = partial(self._extractor.call_read, video, self._source.location)
+        if self._thread is None or not self._thread.is_busy:
+            return read()
+        try:
+            with reading_ahead_of(self._thread):
+                return read()
+        except Exception as error:
+            if not any(map(is_out_of_memory, iter_causes(error))):
+                raise
+            self._drop_tracebacks(error)
+        self._thread.wait()
+        return read()
+
+    def _compute_now(self, compute: Callable[[], ComputedSteps]) -> Future[ComputedSteps | Exception]:
         if self._thread is not None:
             self._thread.wait()
-        result: Future[ComputedSteps] = Future()
+        result: Future[ComputedSteps | Exception] = Future()
         result.set_result(compute())
         return result
+
+    def _compute_or_return_error(self, compute: Callable[[], ComputedSteps]) -> ComputedSteps | Exception:
+        """Raising the error would give it a new traceback, which holds the inputs."""
+        try:
+            return compute()
+        except Exception as error:
+            return self._drop_tracebacks(error)
+
+    def _drop_tracebacks(self, error: Exception) -> Exception:
+        """In a run, log and drop an error's tracebacks. Their tensors take memory that the next video needs."""
+        if self._thread is None:  # outside a run, the caller gets the error and may want to debug it
+            return error
+        log_traceback(log, f"{self._source.location}: {self._extractor.name} raised an error", error)
+        for cause in iter_causes(error):
+            cause.__traceback__ = None
+            if cause.__cause__ is not None:
+                cause.__context__ = None  # `iter_causes` does not visit the context in this case
+        if any(map(is_out_of_memory, iter_causes(error))):
+            gc.collect()  # tensors in reference cycles
+        return error
 
     def _compute(self, inputs: Any, segment: Segment, start: float, end: float) -> ComputedSteps:
         result = self._extractor.call_compute(inputs, self._source.location)
@@ -130,7 +180,7 @@ class VideoPipeline(Pipeline):
             runtimes={extractor.feature: OWN_CODE_RUNTIME},
             scales=scales,
             texts=self._list_texts(parts),
-            cell_hashes=self._columns.hash_read_cells(),
+            cell_hashes=self._columns.hash_read_cells(self._source.identity),
         )
 
     def _list_texts(self, parts: list[ComputedSteps]) -> list[str] | None:

@@ -40,6 +40,7 @@ from ..pipelines.base import Pipeline, PipelineContext
 from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
+from .shared_state import SharedState
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +75,7 @@ class VideoExtractor(Extractor):
     model: Any = field(default=None, init=False, repr=False, compare=False)
     _device: Device = field(default=CPU, init=False, repr=False, compare=False)
     _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
+    _shared_state: SharedState | None = field(default=None, init=False, repr=False, compare=False)
     _is_borrowed: bool = field(default=False, init=False, repr=False, compare=False)
 
     @property
@@ -93,6 +95,7 @@ class VideoExtractor(Extractor):
         if self._is_borrowed and device == self._device:
             return super().load_on(device)
         self._device = device
+        self._shared_state = None
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
         with _using_torch(device, computes=False):
@@ -128,6 +131,10 @@ class VideoExtractor(Extractor):
         return sampler
 
     @property
+    def vf_is_deterministic(self) -> bool:
+        return False  # a list may repeat a video to draw several random augmentations
+
+    @property
     def vf_output_spec(self) -> OutputSpec:
         return UndeclaredOutputSpec(self)
 
@@ -159,6 +166,17 @@ class VideoExtractor(Extractor):
             box=get_shared(self.settings, "box"),
             on_sample=on_sample,
         )
+
+    def can_read_ahead(self, input_parts: list[object]) -> bool:
+        """Return whether the next `read` may run during the `compute` of these inputs. See `list_parts`."""
+        if self._device.type == "mps":  # `read` may use the device too, and two threads on MPS abort the process
+            return False
+        if self._shared_state is None:
+            self._shared_state = SharedState(self.functions, self.model)
+            if self._shared_state.names:
+                names = ", ".join(sorted(self._shared_state.names))
+                log.debug("%s: read and compute take turns, because both may use %s", self.name, names)
+        return not self._shared_state.names and not self._shared_state.is_reused_by_read(input_parts)
 
     def call_read(self, video: VideoReader, location: str) -> Any:
         with timed("decoding"), _using_torch(self._device, computes=False):

@@ -175,6 +175,21 @@ class KnownVideos:
                 return candidates[-1]
         return None
 
+    def list_former_names(self, task: Task, origin: SavedSource | None, model_label: str) -> list[str]:
+        """Return the names of a model's outputs from before a video was renamed. Identical files do not count."""
+        identity = task.fingerprint.identity
+        if task.video.id not in (None, identity.name):  # the outputs may belong to another row of the same video
+            return []
+        sources = self._list_sources_with_sample(_get_task_key(task))
+        paths: set[str] = set()
+        for source in sources:
+            if source.path == identity.address:  # a run of another model may have recorded the move
+                paths.update(source.metadata.known_paths)
+        if origin is not None:
+            paths.update(origin.metadata.known_paths)
+        former = [source for source in reversed(sources) if source.metadata.path in paths and source.is_gone]
+        return [output.name for source in former for output in source.outputs if output.model_label == model_label]
+
     def note_move(self, updated_name: str | None, origin: SavedSource | None) -> None:
         """Record that a moved video has been found, so that its old file is not taken for another video's origin."""
         if origin is not None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
-from ...inputs.row_columns import list_changed_columns
+from ...inputs.row_columns import add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...outputs.base import Sink
 from ...outputs.code_versions import lacks_link
@@ -29,7 +29,8 @@ ALREADY_EXTRACTED = "already extracted"
 def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
     if "columns" not in entry.kind.source_fields:
         return False
-    return bool(list_changed_columns(entry.to_metadata().source.columns, task.video.columns))
+    cells = add_file_cells(task.video.columns, task.fingerprint.identity)
+    return bool(list_changed_columns(entry.to_metadata().source.columns, cells))
 
 
 class FinishedOutputCheck:

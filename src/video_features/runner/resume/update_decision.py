@@ -12,8 +12,9 @@
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
 A video whose name belongs to another video takes a different name, if it has one. EXTRACT becomes COPY if an output
-under another name has the video's SHA-256 and the run's settings. With `prune`, an output is a `Removal` if its file
-is gone, and no existing file needs it.
+under another name has the video's SHA-256 and the run's settings. If the model may be random or keep a state, that
+output must be the video's own, from before a rename. With `prune`, an output is a `Removal` if its file is gone, and no
+existing file needs it.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -38,7 +39,7 @@ from typing import Any, cast
 
 from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
 from ...extraction import Extractor
-from ...inputs.row_columns import list_changed_columns
+from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ...messages import AnyHint, Hint, Message, to_message
@@ -181,6 +182,11 @@ class UpdateDecider:
         self.legacy = LegacyChecker(run.source_fps)
         self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance, self.legacy)
 
+    @property
+    def reuses_copies(self) -> bool:
+        """Whether a video may get the outputs of an identical video."""
+        return self.sink.root is not None and any(extractor.vf_is_deterministic for extractor in self.extractors)
+
     def decide(self, task: Task) -> Decision:
         return self._reuse_other_outputs(self.avoid_taken_name(self.look_up(task)))
 
@@ -201,7 +207,7 @@ class UpdateDecider:
                 probe=self.legacy.create_probe(task, extractor),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
-                cells=task.video.columns or {},
+                cells=add_file_cells(task.video.columns, task.fingerprint.identity),
             )
         return Decision(task, actions)
 
@@ -231,7 +237,11 @@ class UpdateDecider:
         for extractor in self.extractors:
             action = actions[extractor.name]
             if action.verb is Verb.EXTRACT and extractor.table is None:  # a table gives each path its own segments
-                names = self.known.list_names(task, self.provenance[extractor.name].model_label)
+                label = self.provenance[extractor.name].model_label
+                if extractor.vf_is_deterministic:
+                    names = self.known.list_names(task, label)
+                else:
+                    names = self.known.list_former_names(task, origin, label)
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)
 
@@ -264,7 +274,7 @@ class UpdateDecider:
         return fallback
 
     def _is_same_input(self, source: SourceMetadata, task: Task) -> bool:
-        if list_changed_columns(source.columns, task.video.columns):
+        if list_changed_columns(source.columns, add_file_cells(task.video.columns, task.fingerprint.identity)):
             return False
         sha256 = self.fingerprints.complete(source).sha256
         return sha256 is not None and sha256 == task.fingerprint.sha256 and source.has_segment(task.video.segment)
@@ -339,7 +349,7 @@ def decide_by_name(
             arrays always conflict, and legacy outputs are not checked for defects.
         content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
         fingerprints: Has the digests that legacy outputs lack.
-        cells: The other cells of the video's row. By default, `source.columns` is compared, if it is set.
+        cells: The result of `add_file_cells`. By default, `source.columns` is compared, if it is set.
     """
     wanted = _WantedOutput(
         sink=sink,
@@ -459,6 +469,8 @@ def _describe_column_conflict(
         changed = list(source.columns or ())
     if not changed:
         return None
+    if FILE_CELLS.intersection(changed):
+        return Message("was extracted as {}, and the model reads its path or name", saved.path, hints=[CONFLICT_HINTS])
     return Message("was extracted with other cells in its row ({})", ", ".join(changed), hints=[CONFLICT_HINTS])
 
 

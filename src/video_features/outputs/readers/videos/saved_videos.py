@@ -31,7 +31,7 @@ from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
 from ...legacy_fingerprints import LegacyFingerprints
-from ...provenance import Provenance, SourceMetadata
+from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
 
 log = logging.getLogger(__name__)
@@ -113,7 +113,7 @@ class SavedSource:
     path: str = ""
     is_missing: bool = False
     is_former: bool = False  # the video was moved, and other outputs have its current path
-    row_name: str = ""  # the row's ID, if a list names this file in several rows that give the model different cells
+    row_name: str = ""  # the row's ID, if a `VideoModel` has computed several rows of a list from this file
 
     @cached_property
     def state(self) -> FileState:
@@ -231,14 +231,15 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
 
 
 def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
-    """Return the paths and time ranges that one model has read with different table cells, such as two questions."""
-    first_columns: dict[Hashable, dict[str, str]] = {}
+    """Return the paths and time ranges that a `VideoModel` has computed for several rows, such as two questions."""
+    first_rows: dict[Hashable, object] = {}
     found = set()
     for output in outputs:
-        source = None if output.stored_metadata is None else output.stored_metadata.source
-        if source is not None and source.columns:
-            video = source.path, source.segment
-            if first_columns.setdefault((video, output.model_label), source.columns) != source.columns:
+        metadata = output.stored_metadata
+        if metadata is not None and OWN_CODE_RUNTIME in metadata.runtime.values():
+            video = metadata.source.path, metadata.source.segment
+            row = output.entry.stem, metadata.source.columns
+            if first_rows.setdefault((video, output.model_label), row) != row:
                 found.add(video)
     return found
 

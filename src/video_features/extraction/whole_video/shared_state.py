@@ -1,0 +1,193 @@
+"""Decides whether a `VideoModel` can read the next video while it computes the previous video.
+
+    read                        compute                    overlap
+    self.processor(frames)      model(inputs)              yes
+    self.size                   self.size                  yes, for a constant such as a number or a string
+    self.tracker.reset()        self.tracker.update(…)     no
+    self.tracker.reset()        model.update(…)            no, if `load_model` has returned the tracker
+    return self.buffer          inputs.mean()              no
+
+The attributes are taken from the bytecode, so that a branch counts before any video has taken it. They are compared by
+name alone: `x.mean()` counts as a use of `self.mean`. Such a mistake costs only the overlap.
+"""
+
+from __future__ import annotations
+
+import dis
+import gc
+import inspect
+import sys
+import sysconfig
+from collections.abc import Iterable
+from enum import Enum
+from functools import cached_property, partial, partialmethod
+from numbers import Number
+from pathlib import PurePath
+from types import CodeType, FunctionType, MethodType, ModuleType, NoneType
+from typing import Any
+
+import numpy as np
+
+from ..._utils.logs import PACKAGE
+from ...settings import FeatureSettings
+
+ENTRY_POINTS = {"load_model", "read", "compute"}
+DYNAMIC_LOOKUPS = {"getattr", "setattr", "vars", "__dict__"}  # code with these names may use any attribute
+CONSTANT_TYPES = (NoneType, Number, str, bytes, range, slice, PurePath, Enum, np.dtype, FeatureSettings)
+METHOD_WRAPPERS = (MethodType, staticmethod, classmethod, property, cached_property, partial, partialmethod)
+# The limits of `list_parts`, which runs for each video. An attribute may take two levels: the `__dict__` and the value.
+MAX_DEPTH = 6
+MAX_PARTS_PER_OBJECT = 100
+MAX_PARTS_PER_LEVEL = 1000
+
+
+class SharedState:
+    """What the `read` method of a loaded `VideoModel` has in common with its `compute` method.
+
+    Args:
+        model: The result of `load_model`.
+
+    Attributes:
+        names: The attributes through which one method may affect the other.
+    """
+
+    def __init__(self, owner: object, model: object) -> None:
+        self._read = _AttributeUse(owner, "read")
+        compute = _AttributeUse(owner, "compute")
+        self.names = self._read.names & compute.names & (self._read.assigned | compute.assigned)
+        compute_values = [model, *compute.get_mutable_values().values()]
+        compute_parts = list_parts(compute_values)
+        for name, value in self._read.get_mutable_values().items():
+            if _have_common_object([value], compute_parts) or _have_common_object(list_parts([value]), compute_values):
+                self.names.add(name)
+
+    def is_reused_by_read(self, parts: Iterable[object]) -> bool:
+        """Return whether any of these parts of `read`'s result is an attribute that the next `read` may modify."""
+        return _have_common_object(self._read.get_mutable_values().values(), parts)
+
+
+class _AttributeUse:
+    """The names that a method uses, including the names in the user's methods and functions that it refers to.
+
+    Attributes:
+        assigned: The attributes among `names` that are assigned or deleted.
+    """
+
+    def __init__(self, owner: object, method: str) -> None:
+        self.names: set[str] = set()
+        self.assigned: set[str] = set()
+        self._owner = owner
+        self._classes = [cls for cls in type(owner).__mro__[:-1] if cls.__module__.partition(".")[0] != PACKAGE]
+        self._ignored = ENTRY_POINTS - {method}  # `file.read()` in `compute` is no call of the model's `read`
+        self._visited: set[FunctionType] = set()
+        self._add_name(method)
+
+    def get_mutable_values(self) -> dict[str, object]:
+        """Return the current values of the used attributes, except for constants and methods."""
+        values = {}
+        for name in self.names:
+            definitions = self._list_definitions(name)
+            if definitions and _is_mutable(definitions[0]):
+                values[name] = definitions[0]
+        return values
+
+    def _list_definitions(self, name: str) -> list[object]:
+        """Return an attribute's value in the instance and in each class, since `super()` may reach any of them."""
+        return [vars(holder)[name] for holder in (self._owner, *self._classes) if name in vars(holder)]
+
+    def _add_name(self, name: str) -> None:
+        if name not in self.names and name not in self._ignored:
+            self.names.add(name)
+            for definition in self._list_definitions(name):
+                self._add_callable(definition)
+
+    def _add_callable(self, value: object) -> None:
+        """Add the names in a function, or in the functions that a decorator has wrapped. Ignore other values."""
+        if isinstance(value, METHOD_WRAPPERS):
+            for field in ("__func__", "func", "fget", "fset"):
+                self._add_callable(getattr(value, field, None))
+        elif isinstance(value, FunctionType):
+            self._add_function(value)
+        elif callable(value):
+            self._add_callable(inspect.getattr_static(value, "__wrapped__", None))
+
+    def _add_function(self, function: FunctionType) -> None:
+        if function in self._visited:
+            return
+        self._visited.add(function)
+        for captured in _list_direct_parts(function):
+            self._add_callable(captured)
+        if self._is_users_code(function):
+            self._add_code(function.__code__, function.__globals__)
+
+    def _is_users_code(self, function: FunctionType) -> bool:
+        package = function.__globals__.get("__name__", "").partition(".")[0]
+        if any(cls.__module__.partition(".")[0] == package for cls in self._classes):
+            return True
+        file = function.__code__.co_filename
+        is_library = "-packages" in file or file.startswith((sysconfig.get_path("stdlib"), "<frozen"))
+        return package != PACKAGE and not is_library
+
+    def _add_code(self, code: CodeType, global_values: dict[str, Any]) -> None:
+        for instruction in dis.get_instructions(code):
+            if instruction.opname in ("STORE_ATTR", "DELETE_ATTR"):
+                self.assigned.add(instruction.argval)
+        for name in code.co_names:
+            self._add_name(name)
+            self._add_global(global_values.get(name), code)
+        if DYNAMIC_LOOKUPS.intersection(code.co_names):
+            strings = [constant for constant in code.co_consts if isinstance(constant, str)]
+            for name in (*vars(self._owner), *strings):
+                self._add_name(name)
+        for constant in code.co_consts:
+            if isinstance(constant, CodeType):  # a nested function or a comprehension
+                self._add_code(constant, global_values)
+
+    def _add_global(self, value: object, caller: CodeType) -> None:
+        """Follow `reset(self)` and `helpers.reset(self)`."""
+        if isinstance(value, ModuleType):
+            for name in caller.co_names:
+                self._add_callable(vars(value).get(name))
+        else:
+            self._add_callable(value)
+
+
+def list_parts(values: Iterable[object]) -> list[object]:
+    """Return the mutable objects among the values and within them, such as items and attributes, a few levels deep."""
+    found: dict[int, object] = {}
+    level = list(values)
+    for _ in range(MAX_DEPTH):
+        next_level = []
+        for value in level[:MAX_PARTS_PER_LEVEL]:
+            if id(value) not in found and _is_mutable(value):
+                found[id(value)] = value
+                next_level += _list_direct_parts(value)[:MAX_PARTS_PER_OBJECT]
+        level = next_level
+    return list(found.values())
+
+
+def _list_direct_parts(value: object) -> list[object]:
+    if isinstance(value, FunctionType):  # without its globals, which lead to everything
+        return [*gc.get_referents(*value.__closure__ or ()), *(value.__defaults__ or ())]
+    if isinstance(value, np.ndarray):
+        return [value.base]
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(value, torch.Tensor):
+        return [value._base]
+    return gc.get_referents(value)
+
+
+def _is_mutable(value: object) -> bool:
+    """Return whether a value may hold state. Classes and modules count as code, and not as state."""
+    if isinstance(value, tuple | frozenset):
+        return any(map(_is_mutable, value))
+    if isinstance(value, FunctionType):
+        return any(_is_mutable(part) for part in _list_direct_parts(value) if not inspect.isroutine(part))
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(value, torch.device | torch.dtype):
+        return False
+    return not isinstance(value, (*CONSTANT_TYPES, type, ModuleType, staticmethod, classmethod, property))
+
+
+def _have_common_object(first: Iterable[object], second: Iterable[object]) -> bool:
+    return not set(map(id, first)).isdisjoint(map(id, second))
