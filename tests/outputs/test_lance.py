@@ -92,7 +92,7 @@ def test_embeddings_of_another_shape_are_refused_before_extraction(
     extracted(videos(2), tmp_path, "lance")
     with monkeypatch.context() as patch:
         colour.change_stream(patch, row_shape=(6,))
-        with pytest.raises(SettingsError, match=r"\[\(6,\)\].*colour\.lance have \[\(5,\)\].*another output folder"):
+        with pytest.raises(SettingsError, match=r"\[\(6,\)\].*colour\.lance has \[\(5,\)\].*another output folder"):
             extracted(videos(1, start=5), tmp_path, "lance")
 
 
