@@ -1,4 +1,4 @@
-# `make docs` builds the site into site/. docs/generator/ adds the model pages and the API reference.
+# `make docs` builds the site into site/. docs/generator/ adds the model pages, and the pages outside docs/.
 site_name: video_features
 site_description: Extract timestamped embeddings from video and audio with pretrained models
 docs_dir: docs
@@ -7,57 +7,63 @@ strict: true
 
 nav:
   - Home: index.md # README.md
-  - Getting started:
-      - Installation: install.md
-      - Tutorial: tutorial.md
-      - Concepts: concepts.md
-      - Coming from v-iashin/video_features: migration.md
-  - Guides:
-      - Use the features: results.md
-      - Live streams and services: streaming.md
-      - Many videos and clusters: runs.md
-      - Keep an index up to date: updating.md
-      - Troubleshooting: troubleshooting.md
-      - Search and cut: search.md
-      - Viewer: view.md
-      - Shots and segments: shots.md
-      - Speech: speech.md
-      - Curate a training set: training-set.md
-      - Find duplicates: duplicates.md
-      - Train a classifier: classify.md
-      - Recipes: recipes.md
-      - Reproduce a paper's features: reproduce.md
-      - Metrics: scores.md
-      - Load your own checkpoint: checkpoints.md
-      - Add a model: plugins.md
-  - Features: features/index.md # docs/generator/site_hook.py lists the features here
-  - Reference:
-      - Commands and options: cli.md
-      - Inputs: inputs.md
-      - Unusual files: media.md
-      - Outputs: outputs.md
-      - Feature settings: feature-settings.md
-      - Frames and time steps: sampling.md
-      - Layers and tokens: layers.md
-      - Hugging Face models: hugging-face.md
-      - Run settings: settings.md
-      - Speed and memory: speed.md
-      - Analysis commands: commands.md
-      - Python API: python.md
-      - Python reference: api.md
-  - About:
-      - Parity: parity.md
-      - Alternatives: alternatives.md
-      - Measurements: measurements.md
-      - Architecture: architecture.md
-      - Contributing: contributing.md
-      - Changelog: changelog.md
-      - Security: security.md
+  - Contents: contents.md
+  - Start:
+      - install.md
+      - tutorial.md
+      - features/index.md
+      - migration.md
+      - concepts.md
+  - Extract:
+      - inputs.md
+      - sampling.md
+      - feature-settings.md
+      - layers.md
+      - hugging-face.md
+      - checkpoints.md
+      - plugins.md
+      - python.md
+      - streaming.md
+      - runs.md
+      - updating.md
+      - speed.md
+  - Use:
+      - results.md
+      - training.md
+      - classify.md
+      - search.md
+      - view.md
+      - shots.md
+      - speech.md
+      - training-set.md
+      - duplicates.md
+      - scores.md
+  - Reproduce:
+      - recipes.md
+      - reproduce.md
+      - parity.md
+  - Look up: # docs/generator/site_hook.py adds a page for each command and model
+      - troubleshooting.md
+      - cli.md
+      - api.md
+      - outputs.md
+      - settings.md
+      - edge-cases.md
+      - media.md
+      - measurements.md
+      - alternatives.md
+  - Project:
+      - changelog.md
+      - security.md
+      - contributing.md
+      - architecture.md
+      - benchmarks.md
+      - parity-tests.md
 
 theme:
   name: material
   font: false # no third-party requests
-  features: [navigation.sections, navigation.indexes, navigation.top, content.code.copy, toc.follow, search.highlight]
+  features: [navigation.tabs, navigation.top, content.code.copy, toc.follow, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

@@ -17,7 +17,7 @@ from video_features.cli.runs.extract import extract
 from video_features.cli.runs.option_groups import GROUPS
 from video_features.models import registry
 
-UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # the page's introduction has them
+UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # cli.md describes them once
 DEFAULT = re.compile(r"\s*\[default: (.*?)\](?:\s+\[[^]]*\])?$")  # click may append the range of a number
 
 
@@ -25,6 +25,15 @@ class Option(NamedTuple):
     group: str
     usage: str  # `-o, --output DIR`
     help: str
+
+    @property
+    def flag(self) -> str:
+        """The long name without its dashes, such as `output`."""
+        return self.usage.partition("--")[2].split()[0]
+
+
+# The versions of one flag. Each maps the features that have this version to their default.
+Variants = dict[Option, dict[str, str]]
 
 
 class OptionCollector(click.HelpFormatter):
@@ -46,47 +55,64 @@ class OptionCollector(click.HelpFormatter):
 
 
 def render_commands() -> str:
-    """Return a table of the commands, and a section for each."""
-    rows = [[f"[`{name}`](#{name})", command.get_short_help_str(100)] for name, command in cli.commands.items()]
+    """Return the table of the commands, with links to their pages."""
+    rows = [[f"[`{name}`](cli/{name}.md)", command.get_short_help_str(100)] for name, command in cli.commands.items()]
+    return format_table(["command", "purpose"], rows)
+
+
+def render_command(name: str) -> str:
+    """Return the usage and the options of one command, and of its subcommands."""
     root = click.Context(cli, info_name=PROGRAM, **cli.context_settings)
-    return "\n\n".join([format_table(["command", "purpose"], rows), *_iter_blocks(cli, root, level=2)])
+    return "\n\n".join(_iter_blocks(click.Context(cli.commands[name], root, info_name=name)))
 
 
-def _iter_blocks(group: click.Group, parent: click.Context, level: int) -> Iterator[str]:
-    for name, command in group.commands.items():
-        if command.hidden:
-            continue
-        context = click.Context(command, parent, info_name=name)
-        yield f"{'#' * level} {context.command_path.removeprefix(PROGRAM).strip()}"
-        if command is extract or not isinstance(command, click.Group):  # a group's commands have their own usage
-            yield _format_verbatim(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
-        yield from map(_format_paragraph, inspect.cleandoc(command.help or "").split("\n\n"))
-        defaults = _collect_options(context)
-        if defaults:
-            yield "\n".join(_format_option(option, default) for option, default in defaults.items())
-        if command is extract:
-            yield from _iter_extract_blocks(context)
-        elif isinstance(command, click.Group):
-            yield from _iter_blocks(command, context, level + 1)
+def _iter_blocks(context: click.Context) -> Iterator[str]:
+    command = context.command
+    if command is extract or not isinstance(command, click.Group):  # a group's commands have their own usage
+        yield _format_verbatim(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+    yield from map(_format_paragraph, inspect.cleandoc(command.help or "").split("\n\n"))
+    if command is extract:
+        yield from _iter_extract_blocks(context)
+        return
+    defaults = _collect_options(context)
+    if defaults:
+        yield "\n".join(f"- `{option.usage}`: {_describe(option, default)}" for option, default in defaults.items())
+    if isinstance(command, click.Group):
+        for name, subcommand in command.commands.items():
+            if not subcommand.hidden:
+                yield f"## {context.info_name} {name}"
+                yield from _iter_blocks(click.Context(subcommand, context, info_name=name))
 
 
 def _iter_extract_blocks(parent: click.Context) -> Iterator[str]:
-    """Yield the options of all features by group. One that means something else in some features is listed again."""
+    """Yield the options of all features by group, with one entry for each flag."""
     features = registry.installed()
-    yield f"[Features](features/index.md): {', '.join(features)}."
-    defaults: dict[Option, dict[str, str]] = defaultdict(dict)  # by feature
+    yield f"[Features](../features/index.md): {', '.join(features)}."
+    variants_by_flag: dict[tuple[str, str], Variants] = defaultdict(dict)
     for feature in features:
         _, command, _ = extract.resolve_command(parent, [feature])
         for option, default in _collect_options(click.Context(command, parent)).items():
-            defaults[option][feature] = default
+            variants = variants_by_flag[option.group, option.flag]
+            variants.setdefault(option, {})[feature] = default
     for group in GROUPS:
-        lines = []
-        for option in sorted(defaults, key=lambda option: option.usage.partition("--")[2]):
-            if option.group == group:
-                scope = _describe_scope(list(defaults[option]), features)
-                lines.append(_format_option(option, _describe_defaults(defaults[option]), scope))
-        yield f"### {group}"
-        yield "\n".join(lines)
+        flags = sorted(flag for flag_group, flag in variants_by_flag if flag_group == group)
+        yield f"## {group}"
+        yield "\n".join(_format_flag(variants_by_flag[group, flag], features) for flag in flags)
+
+
+def _format_flag(variants: Variants, all_features: Sequence[str]) -> str:
+    """Return a flag's entry. If its help differs between features, each version is an item of a nested list."""
+    options = sorted(variants, key=lambda option: -len(variants[option]))
+    usual = options[0]
+    texts = {option: _describe(option, _describe_defaults(variants[option])) for option in options}
+    if len(options) == 1:
+        scope = _describe_scope(list(variants[usual]), all_features)
+        return f"- `{usual.usage}`: {texts[usual]} {scope}".rstrip()
+    lines = [f"- `{usual.usage}`, by feature:"]
+    for option in options:
+        own_usage = "" if option.usage == usual.usage else f" (`{option.usage}`)"
+        lines.append(f"    - *{', '.join(variants[option])}*{own_usage}: {texts[option]}")
+    return "\n".join(lines)
 
 
 def _collect_options(context: click.Context) -> dict[Option, str]:
@@ -114,9 +140,8 @@ def _describe_defaults(by_feature: Mapping[str, str]) -> str:
     return f"{usual or 'unset'} ({'; '.join(exceptions)})"
 
 
-def _format_option(option: Option, default: str, scope: str = "") -> str:
-    text = f"{option.help} Default: {default}." if default else option.help
-    return f"- `{option.usage}`: {_to_markdown(text)} {scope}".rstrip()
+def _describe(option: Option, default: str) -> str:
+    return _to_markdown(f"{option.help} Default: {default}." if default else option.help)
 
 
 def _format_paragraph(text: str) -> str:

@@ -239,13 +239,11 @@ def _format_size(size: tuple[int, ...]) -> str:
     return "×".join(map(str, size))
 
 
-def read_parity(name: str, page: Path) -> tuple[list[list[str]], list[list[str]]]:
-    """Return a feature's rows in the tables of docs/parity.md: (comparisons, intended differences)."""
-    text = re.sub(r"\]\((?=\w+\.md)", "](../", page.read_text(encoding="utf-8")).replace("](#", "](../parity.md#")
-    measured, _, differences = text.partition("## Intended differences")
-    measured = measured.partition("## Numerical comparisons")[2]
-    comparisons = [cells[1:] for cells in _parse_table_rows(measured) if re.search(rf"`{name}`", cells[0])]
-    return comparisons, [cells for cells in _parse_table_rows(differences) if re.search(rf"`{name}`", cells[0])]
+def read_feature_rows(name: str, page: str, heading: str) -> list[list[str]]:
+    """Return the table rows in one section of a Markdown page whose first cell names this feature."""
+    _, section = page.split(f"\n## {heading}\n")
+    section = section.partition("\n## ")[0]
+    return [cells for cells in _parse_table_rows(section) if f"`{name}`" in cells[0]]
 
 
 def _parse_table_rows(text: str) -> Iterator[list[str]]:

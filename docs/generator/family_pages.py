@@ -16,16 +16,16 @@ from family_info import (
     format_table,
     get_output_shape,
     get_symbolic_shape,
-    read_parity,
+    read_feature_rows,
 )
 from figures import draw_windows
+from site_links import read_page
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
 from video_features.weights import Weights
 
 Cells = tuple[tuple[str, str], ...]  # (column, text)
-PARITY = Path(__file__).parents[1] / "parity.md"
 MATCHING_COLORS = {"bt601": "The default BT.601 conversion", "tagged": "`--colors tagged`"}
 
 
@@ -226,13 +226,15 @@ def _describe_weights(weights: Weights) -> list[str]:
 
 
 def _render_parity(name: str) -> Iterator[str]:
-    compared, differences = read_parity(name, PARITY)
+    page = f"features/{name}.md"
+    compared = read_feature_rows(name, read_page("tests/PARITY.md", page), "Numerical comparisons")
+    differences = read_feature_rows(name, read_page("docs/parity.md", page), "Intended differences")
     if not compared and not differences:
         return
-    yield "## Parity"
+    yield "## Comparison with the original code"
     if compared:
         yield "Compared with the original code, [mostly on synthetic weights](../parity.md). Tolerances are relative."
-        yield format_table(["case", "compared", "tolerance"], compared)
+        yield format_table(["case", "compared", "tolerance"], [cells[1:] for cells in compared])
     if differences:
         yield "Intended differences:"
         yield format_table(["", "reference", "this package"], differences)

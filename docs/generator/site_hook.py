@@ -7,16 +7,18 @@ from typing import Any
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
-from site_pages import generate_files, link_features, rewrite_links
+from site_links import rewrite_links
+from site_pages import generate_files, link_features
 
+from video_features.cli.main import cli
 from video_features.models import registry
 
 
 def on_config(config: MkDocsConfig) -> MkDocsConfig:
-    """Add the model pages to the navigation."""
-    for entry in config.nav or []:
-        if "Features" in entry:
-            entry["Features"] = ["features/index.md", *({name: f"features/{name}.md"} for name in registry.installed())]
+    """Add the pages of the commands and the models to the navigation."""
+    (reference,) = (section["Look up"] for section in config.nav or [] if "Look up" in section)
+    reference.append({"Commands": [{name: f"cli/{name}.md"} for name in cli.commands]})
+    reference.append({"Models": [{name: f"features/{name}.md"} for name in registry.installed()]})
     return config
 
 
@@ -32,5 +34,5 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
     path = page.file.src_uri
     if path in generate_files():
         return markdown
-    markdown = rewrite_links(markdown, "../" * (1 + path.count("/")))
+    markdown = rewrite_links(markdown, f"docs/{path}", path)
     return link_features(markdown) if path == "features/index.md" else markdown

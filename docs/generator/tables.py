@@ -13,19 +13,21 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from api_reference import render_api
-from command_reference import render_commands
+from command_reference import render_command, render_commands
 from family_info import EMPTY_CELL, FamilyInfo, describe_inputs, format_table
 
 from video_features._utils.option_names import preferred_option
+from video_features.cli.main import cli
 from video_features.model_info.model_catalog import ENTRIES
 from video_features.models import registry
 
 DOCS = Path(__file__).parents[1]
-TABLE = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", flags=re.DOTALL)
+TABLE = re.compile(r"(<!-- table: ([\w -]+) -->\n).*?(<!-- end of table -->)", flags=re.DOTALL)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -126,6 +128,7 @@ TABLES: dict[str, Callable[[], str]] = {
     "settings": render_settings,
     "commands": render_commands,
     "api": render_api,
+    **{f"command {name}": partial(render_command, name) for name in cli.commands},
 }
 
 

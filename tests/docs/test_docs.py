@@ -36,6 +36,7 @@ PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 WITH_EXAMPLES = [page for page in PAGES if blocks(page.read_text(encoding="utf-8"), "sh", "python")]
 WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs them with a file as the camera
+WITH_EXAMPLES.remove(ROOT / "docs" / "training.md")  # test_training.py runs them on labeled videos
 
 
 def get_page_id(page: Path) -> str:
@@ -63,12 +64,12 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None) -> None:
     run_examples(page.name, page.read_text(encoding="utf-8"), workdir)
 
 
-@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md"])
+@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md"])
 def test_repository_links_resolve(name: str) -> None:
     """The build of the site checks the links within docs/."""
     for target in re.findall(r"\]\((?!\w+:)([^)\s]+)\)", (ROOT / name).read_text(encoding="utf-8")):
         path, _, anchor = target.partition("#")
-        file = ROOT / path if path else ROOT / name
+        file = (ROOT / name).parent / path if path else ROOT / name
         assert file.exists(), target
         if anchor:
             headings = re.findall(r"^#+ (.*)$", file.read_text(encoding="utf-8"), flags=re.MULTILINE)
@@ -93,6 +94,12 @@ def test_generated_tables_are_up_to_date(page: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setitem(CLI_DEFAULTS, "isolate", True)  # as for users; conftest.py turns it off
     text = page.read_text(encoding="utf-8")
     assert refresh_tables(text) == text, "regenerate them: python docs/generator/tables.py"
+
+
+def test_contents_list_every_page() -> None:
+    """Readers of the repository have no navigation bar, so they find the pages through contents.md."""
+    linked = re.findall(r"\]\(([\w-]+\.md)\)", (ROOT / "docs" / "contents.md").read_text(encoding="utf-8"))
+    assert {"contents.md", *linked} == {page.name for page in (ROOT / "docs").glob("*.md")}
 
 
 def test_package_description_has_absolute_links() -> None:

@@ -1,7 +1,7 @@
 """Selects the inputs among the files that a scan has listed, and reports the files that it leaves out.
 
 Folders, archives and object storage all call `select_inputs`. The ways in which they differ are the `SelectionRules`
-below, which docs/inputs.md shows as a table. Changing a rule changes which videos users' existing commands extract.
+below, which docs/edge-cases.md shows as a table. Changing a rule changes which videos users' existing commands extract.
 """
 
 from __future__ import annotations

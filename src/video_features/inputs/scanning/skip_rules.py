@@ -1,4 +1,4 @@
-"""The files and folders that scans skip, such as recycle bins and proxies. docs/inputs.md lists them too."""
+"""The files and folders that scans skip, such as recycle bins and proxies. docs/edge-cases.md lists them too."""
 
 from __future__ import annotations
 

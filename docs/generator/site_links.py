@@ -1,0 +1,35 @@
+"""Maps the repository's Markdown files, and the links between them, to the pages of the site."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+# Pages outside docs/, and their names on the site.
+OUTSIDE_PAGES = {
+    "README.md": "index.md",
+    "CONTRIBUTING.md": "contributing.md",
+    "CHANGELOG.md": "changelog.md",
+    "SECURITY.md": "security.md",
+    "benchmarks/README.md": "benchmarks.md",
+    "tests/PARITY.md": "parity-tests.md",
+}
+RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
+
+
+def rewrite_links(text: str, source: str, target: str) -> str:
+    """Rewrite the links of the repository's file `source`, so that they work on the site's page `target`."""
+
+    def rewrite(link: re.Match[str]) -> str:
+        in_repository = posixpath.normpath(posixpath.join(posixpath.dirname(source), link[1]))
+        on_site = OUTSIDE_PAGES.get(in_repository, in_repository.removeprefix("docs/"))
+        return "](" + posixpath.relpath(f"/{on_site}", f"/{posixpath.dirname(target)}")
+
+    return RELATIVE_LINK.sub(rewrite, text)
+
+
+def read_page(source: str, target: str) -> str:
+    """Return the text of the repository's file `source`, with links that work on the site's page `target`."""
+    return rewrite_links((ROOT / source).read_text(encoding="utf-8"), source, target)
