@@ -15,7 +15,6 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from api_reference import render_api
 from command_reference import render_command, render_commands
@@ -32,54 +31,41 @@ TABLE = re.compile(r"(<!-- table: ([\w -]+) -->\n).*?(<!-- end of table -->)", f
 
 @dataclasses.dataclass(frozen=True)
 class Choice:
-    """A task and the recommended feature for it.
+    """A task, and a model that is recommended for it.
 
     Attributes:
-        megabytes: Checkpoint size, if the code does not declare it.
+        name: A name in the model catalog.
+        cpu_time: The time per minute of video, derived from docs/measurements.md.
     """
 
     task: str
-    feature: str
-    settings: dict[str, Any]
-    megabytes: int | None = None
+    name: str
+    options: str = ""
+    cpu_time: str = "not measured"
 
 
 CHOICES = (
-    Choice("text search", "clip", {"extraction_fps": 1}, 605),
-    Choice("frame matching", "resnet", {"extraction_fps": 1}),
-    Choice(
-        "scene or object retrieval",
-        "hf_image",
-        {"model_name": "facebook/dinov2-small", "extraction_fps": 1},
-        megabytes=88,
-    ),
-    Choice("action recognition", "s3d", {}, 33),
-    Choice("audio classification", "vggish", {}, 289),
-    Choice("[speech to text](../speech.md)", "speech", {}, 967),
-    Choice("optical flow", "raft", {"extraction_fps": 5, "side_size": 256}, 21),
+    Choice("search by text: best hits", "siglip", "--fps 1", "20 s"),
+    Choice("search by text: faster", "clip", "--fps 1"),
+    Choice("classify or match scenes and objects", "dinov2", "--fps 1"),
+    Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "12 s"),
+    Choice("recognize actions", "s3d", cpu_time="33 s"),
+    Choice("classify audio", "vggish", cpu_time="2 s"),
+    Choice("[transcribe speech](../speech.md)", "speech"),
+    Choice("optical flow: more accurate", "raft", "--side-size 256", "about 20 min"),
+    Choice("optical flow: faster", "pwc", "--side-size 256", "about 8 min"),
 )
 
 
 def render_choices() -> str:
-    """Return the table of tasks, with each one's command, checkpoint size and license."""
+    """Return the table of tasks, with the command, speed, checkpoint size and license of each recommended model."""
+    entries = {entry.name: entry for entry in ENTRIES}
     rows = []
     for choice in CHOICES:
-        info = FamilyInfo(choice.feature)
-        options = "".join(f" {preferred_option(name)} {value}" for name, value in choice.settings.items())
-        model = choice.settings.get("model_name") or info.default_model
-        weights = info.weights(model)
-        size = round(weights.size_bytes / 1e6) if weights.size_bytes else choice.megabytes
-        command = f"`video-features extract {choice.feature} *.mp4{options}`"
-        rows.append([choice.task, command, f"{size} MB", weights.license or "unknown"])
-    rows.append(
-        [
-            "[benchmark features](../recipes.md)",
-            "`video-features extract --recipe qvhighlights *.mp4`",
-            "–",
-            "–",
-        ]
-    )
-    return format_table(["task", "command", "weights", "license"], rows)
+        entry = entries[choice.name]
+        command = f"video-features extract {choice.name} videos/ {choice.options}".rstrip()
+        rows.append([choice.task, f"`{command}`", choice.cpu_time, f"{entry.megabytes} MB", entry.license])
+    return format_table(["task", "command", "time per minute of video", "weights", "license"], rows)
 
 
 def render_gated() -> str:

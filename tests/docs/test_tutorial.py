@@ -51,6 +51,7 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         assert STABLE_LINE.findall(result.output.replace("\\", "/")) == STABLE_LINE.findall(shown)
 
     assert session["features"].embeddings.shape == (10, 512)  # 250 frames at 25 fps
+    assert Path(session["hit"].path).name == "bigbuckbunny.mp4"
     (hit,) = read_segment_table("hits.csv")
     assert Path(hit.path).name == "bikes.mp4" and hit.start_seconds >= LAST_SHOTS_SECONDS
     (clip,) = Path("clips").glob("*.mp4")
