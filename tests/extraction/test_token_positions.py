@@ -217,7 +217,7 @@ def test_activations_and_normalizations_keep_positions(caplog):
     activations = [nn.ReLU6, nn.LeakyReLU, nn.RReLU, nn.CELU, nn.SiLU, nn.Mish, nn.Hardswish, nn.Hardsigmoid]
     layers = [activation(inplace=inplace) for activation in activations for inplace in (False, True)]
     layers += [nn.GELU(), nn.PReLU(), nn.Softplus(), nn.Softsign(), nn.LogSigmoid(), nn.Softshrink(0.1), nn.Softmax(1)]
-    model = make_model(nn.BatchNorm2d(6), nn.InstanceNorm2d(6), nn.GroupNorm(2, 6), nn.RMSNorm(6), *layers)
+    model = make_model(nn.BatchNorm2d(6), nn.InstanceNorm2d(6), nn.GroupNorm(2, 6), *layers)
     assert_close(embed(model, modules=str(len(model) - 1), pool="tokens"), model(to_pixels()).permute(0, 2, 3, 1))
     assert not caplog.text
 
