@@ -224,7 +224,7 @@ def test_ctrl_c_while_ffmpeg_waits_for_a_segment(
 
 HLS = "#EXTM3U\n#EXT-X-TARGETDURATION:1\n#EXTINF:1,\n{}\n#EXT-X-ENDLIST\n"
 SAVE = "save it as a file first: ffmpeg -i URL -c copy a.mp4"
-LIVE = "a live stream, which has no end; record it to a file first: ffmpeg -i URL -t 60 -c copy a.mkv"
+LIVE = "a live stream, which has no end; pipe the stdout of `ffmpeg .*-i URL -c copy -f nut -`"
 
 
 @pytest.mark.parametrize(

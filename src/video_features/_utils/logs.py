@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import logging
 import re
+import threading
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import TracebackType
 
 from ..errors import escape_unprintable, format_exception, redact_urls
 from ..messages import join_messages, to_message
 
 PACKAGE = __name__.partition(".")[0]
+SILENT_WAIT_SECONDS = 3.0
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
 URL_SECRETS = re.compile(r"""\?[\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
 
@@ -65,6 +69,19 @@ class log_and_ignore:  # lowercase, like `contextlib.suppress`
         text = f"{self._message % self._arguments} ({format_exception(error)})"
         self._log.debug("%s", escape_unprintable(URL_SECRETS.sub("", redact_urls(text))))
         return True
+
+
+@contextmanager
+def warn_if_slow(log: logging.Logger, message: str) -> Iterator[None]:
+    """Log a warning while a block is still running after `SILENT_WAIT_SECONDS`. For waits that may be endless."""
+    timer = threading.Timer(SILENT_WAIT_SECONDS, log.warning, [escape_unprintable(message)])
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 class _OnceToRoot(logging.Handler):

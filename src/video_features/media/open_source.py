@@ -44,7 +44,7 @@ def open_source(
     Args:
         source: Path of a video, an audio file or an image folder; a URL (`file://`, or any fsspec scheme, such as
             `https://` or `s3://`); a member of an archive; an encoded video in memory; or an RGB array (T, H, W, 3).
-        fps: Frame rate of an image folder, a multi-page TIFF or an array. Ignored for other sources.
+        fps: Frame rate of an image folder, a multi-page TIFF, an array or raw MJPEG. Ignored for other sources.
         array_name: Name of an array source.
         identity: The result of `identify` for this source, if it is already known.
         segment: Time range to read; see `MediaSource.samples`. By default, the entire source.
@@ -170,7 +170,7 @@ def _open_file(
             return TiffStack(binary, identity, fps, segment)
     playable = resolve_playlist(file, head, location, identity, warnings)
     try:
-        media = MediaFile(repair_wav(playable, identity, warnings), identity, segment, warnings)
+        media = MediaFile(repair_wav(playable, identity, warnings), identity, segment, warnings, source_fps=fps)
     except MediaError:
         if not isinstance(playable, str):
             playable.close()

@@ -19,6 +19,7 @@ from ..video.nvdec import GpuDecodeError
 from ..video.video_track import VideoFileTrack
 
 MAX_REORDERED_FRAMES = 16  # a truncated recording ends in a partial frame, and this many can be displayed after it
+DROP_HINT = Hint("{damaged} skips the damaged frames", damaged="drop")
 
 
 class DamagedFrameHandler:
@@ -71,16 +72,16 @@ class DamagedFrameHandler:
         yield from self._release_held()
 
     def close(self) -> None:
-        """Stop decoding and warn about the damaged frames."""
+        """Stop decoding and warn about the damaged frames. A live stream has reported them already."""
         if self._fallback is not None:
             self._fallback.close()
-        if self._has_damage and self._policy != "fail":
+        if self._has_damage and self._policy != "fail" and not self._track.container.is_live:
             summary = f"{pluralize(self._count, 'frame')} of the video {'is' if self._count == 1 else 'are'} damaged"
             replaced = "; the previous frame is used instead" if self._policy == "drop" else ""
             self._track.container.warnings.add(
                 f"{summary}, the first at {format_seconds(self._first_seconds)}, probably by packet loss{replaced}. "
                 "Frames up to the next keyframe may have artifacts",
-                hints=[] if replaced else [Hint("{damaged} skips the damaged frames", damaged="drop")],
+                hints=[] if replaced else [DROP_HINT],
             )
 
     def _apply_policy(self, sample: Frame | MediaError) -> Iterator[Frame | MediaError]:
@@ -116,6 +117,13 @@ class DamagedFrameHandler:
             if self._count == 0:
                 self._first_seconds = damaged.seconds
             self._count += 1
+            if self._track.container.is_live and self._policy != "fail":
+                self._track.container.live_faults.report(
+                    "a frame is damaged",
+                    damaged.seconds,
+                    "probably packet loss. Frames up to the next keyframe may have artifacts",
+                    hints=[DROP_HINT] if self._policy == "keep" else [],
+                )
 
     def _release_held(self) -> Iterator[Frame]:
         held, self._held = self._held, None

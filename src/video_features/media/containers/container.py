@@ -23,6 +23,7 @@ from ..audio.channel_layouts import detach_custom_layouts
 from ..identification.identity import Identity
 from ..parsers.container_elements import iter_boxes
 from ..source import SourceWarnings
+from ..timeline.live_clocks import LiveFaults
 from ..timeline.segments import MAX_SECONDS
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ MICROSECOND = Fraction(1, av.time_base)  # the container-level time base
 HEADER_BYTES = 1 << 16
 ENCRYPTED_MP4_ENTRY = re.compile(rb"stsd.{12}(encv|enca)", re.DOTALL)  # the first sample description of an MP4 file
 BOXES_BEFORE_MOOV = {b"ftyp", b"free", b"skip", b"wide", b"uuid", b"mdat"}
+# A muxer that writes to a pipe cannot return to the header, and leaves one of these values as the frame count.
+PLACEHOLDER_LENGTHS = {1 << 30, (1 << 31) - 1, (1 << 32) - 1}
 # For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
 NO_EXTERNAL_ACCESS = {"container_options": {"protocol_whitelist": "data"}}
 
@@ -55,11 +58,19 @@ class Container:
     is_live = False  # True for a pipe, which can neither seek nor be reopened
 
     def __init__(
-        self, file: AvInput, identity: Identity, warnings: SourceWarnings | None = None, hwaccel: Any = None
+        self,
+        file: AvInput,
+        identity: Identity,
+        warnings: SourceWarnings | None = None,
+        hwaccel: Any = None,
+        *,
+        source_fps: float | None = None,
     ) -> None:
         self.identity = identity
         self.location = identity.location
         self.warnings = warnings or SourceWarnings(identity.location)
+        self.live_faults = LiveFaults(self.warnings.add)
+        self.source_fps = source_fps  # the user's frame rate, for a video stream that has no timestamps
         self._file = file
         _avoid_logging_deadlock()
         self.handle = self._open(hwaccel)
@@ -84,8 +95,17 @@ class Container:
         return (self.handle.start_time or 0) * MICROSECOND
 
     @property
+    def has_placeholder_length(self) -> bool:
+        """True if the header's frame counts and durations are meaningless."""
+        if self.format not in ("avi", "ivf"):
+            return False
+        return any(stream.frames in PLACEHOLDER_LENGTHS for stream in self.handle.streams)
+
+    @property
     def end_seconds(self) -> Fraction | None:
-        return self.handle.duration * MICROSECOND if self.handle.duration else None
+        if not self.handle.duration or self.has_placeholder_length:
+            return None
+        return self.handle.duration * MICROSECOND
 
     def start_ticks(self, stream: Any) -> int:
         """Return a stream's timestamp at 0 s: the container's start, rounded to a tick as in FFmpeg's tools."""
@@ -120,7 +140,7 @@ class Container:
         """Open the file a second time. A remote file is shared, and its position is restored afterward."""
         borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
         with borrowed as file:
-            reopened = Container(file, self.identity, self.warnings, hwaccel)
+            reopened = Container(file, self.identity, self.warnings, hwaccel, source_fps=self.source_fps)
             try:
                 yield reopened
             finally:

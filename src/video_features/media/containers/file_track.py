@@ -50,7 +50,8 @@ class IndexSummary:
 class FileTrack(Generic[S]):
     """One pass over a PyAV stream. Implements `Track`. Raises MediaError if FFmpeg has no decoder for the stream.
 
-    Undecodable data at the very start or end of the stream is skipped with a warning.
+    Undecodable data at the very start or end of the stream is skipped with a warning. In a live stream, all
+    undecodable data is skipped with a warning.
     """
 
     kind: ClassVar[str]  # "video" or "audio", for messages
@@ -99,6 +100,8 @@ class FileTrack(Generic[S]):
     def declared_end(self) -> Fraction | None:
         """Return the end of the stream in seconds according to the file's header, if it declares one."""
         stream = self.stream
+        if self.container.has_placeholder_length:
+            return None
         if self.container.format == "avi" and stream.frames:  # FFmpeg estimates the duration of a cut AVI file
             return Fraction(stream.frames * stream.time_base)
         ticks = stream.duration if self.index_summary is None else self.index_summary.ticks
@@ -157,15 +160,23 @@ class FileTrack(Generic[S]):
                 self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
         if self.encryption_guard.spans or packet.has_sidedata("encryption_info"):
             yield from self._raise_if_encrypted(packet)
+        if self.container.is_live and packet.is_corrupt:
+            self._report_live_fault(f"a packet of the {self.kind} is incomplete", "probably packet loss")
         try:
             for decoded in self._decode_packet(packet):
                 if self._error is not None:
                     self._check_loss(decoded.pts)
                 yield from self._to_samples(decoded)
         except FFMPEG_ERRORS as error:
-            if self._error is None:
+            if self.container.is_live:
+                detail = f"it is skipped ({ffmpeg_error_text(error)})"
+                self._report_live_fault(f"a packet of the {self.kind} cannot be decoded", detail)
+            elif self._error is None:
                 self._error = error
                 self._failed_pts = packet.pts
+
+    def _report_live_fault(self, kind: str, detail: str) -> None:
+        self.container.live_faults.report(kind, self.decoded_until or Fraction(0), detail)
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
         yield from self.decoder.decode(packet)
@@ -275,7 +286,7 @@ class FileTrack(Generic[S]):
     @property
     def _packets_end(self) -> Fraction:
         """The end of the packets that have been read, in seconds, whether or not they could be decoded."""
-        return self.container.to_seconds(self.stream, self._last_tick)
+        return self._to_seconds(self._last_tick)
 
     def _to_seconds(self, ticks: int) -> Fraction:
         return (ticks - self._start_ticks) * self._time_base

@@ -29,12 +29,18 @@ class MediaFile:
     container_class = Container
 
     def __init__(
-        self, file: AvInput, identity: Identity, segment: Segment | None = None, warnings: SourceWarnings | None = None
+        self,
+        file: AvInput,
+        identity: Identity,
+        segment: Segment | None = None,
+        warnings: SourceWarnings | None = None,
+        *,
+        source_fps: float | None = None,
     ) -> None:
         self.identity = identity
         self.segment = segment
         self.location = identity.location
-        self.container = self.container_class(file, identity, warnings)
+        self.container = self.container_class(file, identity, warnings, source_fps=source_fps)
         self.warnings = self.container.warnings
         # Streams by selector and tracks by stream index, so that equal options share a track and its decoding.
         self._video_streams: dict[str | None, Any] = {}

@@ -48,7 +48,8 @@ from ..formats.npy import NPY_SUFFIX
 from ..parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..sources.image_folders import is_series_path
 from ..sources.memory_frames import FrameIterator, check_frame_array, hash_frames
-from ..sources.memory_sources import MemoryVideo
+from ..sources.memory_sources import PIPE_LOCATION, MemoryVideo
+from ..sources.pipe_formats import MJPEG_SUFFIXES, is_raw_mjpeg
 from ..sources.remote_files import get_remote_size, open_remote
 from ..sources.source_paths import (
     ArchiveMember,
@@ -63,6 +64,8 @@ from ..sources.source_paths import (
 )
 
 log = logging.getLogger(__name__)
+
+NAMED_PIPE_HINT = 'in Python, pass the open pipe: extractor.iter_extract(open(path, "rb"))'
 
 
 class PilImage(Protocol):
@@ -110,7 +113,7 @@ class Identity:
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. A member of an archive
             has the archive's time. None unless the source is local.
-        is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
+        is_stills: True for an image folder, a multi-page TIFF, raw MJPEG or an array, which have no frame rate.
         inode: The inode number. A new number suggests that another file of equal size and time has taken the path.
         changed_ns: The ctime, which confirms what a new inode number suggests.
         resolved: What the source's path refers to. None for a source in memory.
@@ -163,7 +166,8 @@ def identify(
         return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
     if isinstance(source, MemoryVideo):
         name = source.name if source.name and array_name == "array" else array_name
-        return Identity(name, name, f"array sha256:{source.compute_sha256()}", source.size_bytes)
+        label = PIPE_LOCATION if source.is_from_pipe and name == "array" else name
+        return Identity(name, label, f"array sha256:{source.compute_sha256()}", source.size_bytes)
     if not isinstance(source, (str, os.PathLike)):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}")
     location = os.fspath(source)
@@ -195,7 +199,8 @@ def _identify_local(location: str, get_address: Callable[[str], str]) -> Identit
     if not stat.S_ISREG(status.st_mode):
         kind = describe_special_file(status.st_mode)
         if kind:
-            raise MediaError(f"{location}: expected a file, found {kind}")
+            hints = [NAMED_PIPE_HINT] if stat.S_ISFIFO(status.st_mode) else []
+            raise MediaError(f"{location}: expected a file, found {kind}", hints=hints)
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
     is_stills = _is_frame_stack(name, lambda: Path(file).open("rb", SMALL_BUFFER_BYTES))  # noqa: SIM115
@@ -292,14 +297,16 @@ def _identify_remote(url: str) -> Identity:
 
 
 def _is_frame_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
-    """Return True for a NumPy file or a multi-page TIFF. Only files with a TIFF suffix are opened."""
-    if name.lower().endswith(NPY_SUFFIX):
+    """Return True for a NumPy file, a multi-page TIFF or raw MJPEG. Only TIFF and MJPEG files are opened."""
+    name = name.lower()
+    if name.endswith(NPY_SUFFIX):
         return True
-    if not name.lower().endswith(TIFF_SUFFIXES):
+    is_mjpeg = name.endswith(MJPEG_SUFFIXES)
+    if not is_mjpeg and not name.endswith(TIFF_SUFFIXES):
         return False
     try:
         with closing(open_file()) as file:
-            return is_multipage_tiff(file)
+            return is_raw_mjpeg(file) if is_mjpeg else is_multipage_tiff(file)
     except OSError:  # reported when the file is read
         return False
 

@@ -12,14 +12,14 @@ from typing import IO, TYPE_CHECKING, Any, NoReturn, cast
 import numpy as np
 
 from ...errors import MediaError
-from ..containers.container import Container
+from ..containers.container import NO_EXTERNAL_ACCESS, Container
 from ..containers.media_file import MediaFile
 from ..formats.stills import Stills
 from ..identification.identity import Identity
 from ..source import Frame, FramePredicate, ReadOptions, Track
 from ..timeline.segments import Segment
 from .memory_frames import FrameIterator
-from .memory_sources import Pipe
+from .memory_sources import PIPE_LOCATION, Pipe
 
 if TYPE_CHECKING:
     from av.container import InputContainer
@@ -30,10 +30,10 @@ MAX_HEAD_BYTES = 1 << 23  # more than FFmpeg reads to find the streams
 def open_live_source(
     source: FrameIterator | Pipe, name: str, fps: float | None, segment: Segment | None
 ) -> LiveFrames | LiveFile:
-    identity = Identity(name, name, "live source", is_stills=isinstance(source, FrameIterator))
     if isinstance(source, FrameIterator):
-        return LiveFrames(source, identity, fps=fps, segment=segment)
-    return LiveFile(cast(IO[bytes], _RecordingReader(source)), identity, segment)
+        return LiveFrames(source, Identity(name, name, "live source", is_stills=True), fps=fps, segment=segment)
+    identity = Identity(name, PIPE_LOCATION, "live source")
+    return LiveFile(cast(IO[bytes], _RecordingReader(source)), identity, segment, source_fps=fps)
 
 
 def _refuse_second_pass(location: str) -> NoReturn:
@@ -84,6 +84,13 @@ class _RecordingReader:
     def __init__(self, pipe: Pipe) -> None:
         self.head = bytearray()
         self._pipe = pipe
+
+    def av_options(self) -> dict[str, Any]:
+        if not self._pipe.is_mjpeg:
+            return NO_EXTERNAL_ACCESS
+        # FFmpeg would wait for 40 frames to measure the rate of the timestamps that it generates itself.
+        options = {**NO_EXTERNAL_ACCESS["container_options"], "fpsprobesize": "0"}
+        return {"format": "jpeg_pipe", "container_options": options}
 
     def read(self, size: int) -> bytes:
         data = self._pipe.read_available(size)

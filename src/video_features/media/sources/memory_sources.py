@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
-import re
+import logging
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from functools import cached_property
@@ -14,19 +14,20 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.logs import warn_if_slow
 from ...errors import MediaError, SettingsError
 from ...storage.paths.locations import display_location
+from .pipe_formats import JPEG_START, read_pipe_head
 
-PIPE_HEAD_BYTES = 12
-MP4_HEAD_BYTES = 4096  # enough for the header of a fragmented file
-# Formats that can be decoded from their first bytes on. Others have an index, or need checks that read them twice.
-STREAMING_SIGNATURE = re.compile(
-    rb"""\x1a\x45\xdf\xa3 | nut/ | FLV | OggS | YUV4MPEG2 | RIFF.{4}WAVE | fLaC | ID3  # the first is Matroska
-    | \x47(?!IF8) | \0\0\0?\x01(?!ftyp)  # MPEG-TS; MPEG-PS, raw H.264 and HEVC
-    | \xff[\xd8\xe0-\xff] | --  # MJPEG, MP3 and AAC; multipart MJPEG
-    | .{4}ftyp.*mvex  # fragmented MP4
-    """,
-    re.DOTALL | re.VERBOSE,
+log = logging.getLogger(__name__)
+
+PIPE_LOCATION = "pipe"  # what messages call a pipe
+UNSTREAMABLE_PIPE_WARNING = (
+    "pipe: its data so far is in no format that can be decoded while it arrives, so there may be no results until it "
+    "ends; for a live stream, write NUT or MPEG-TS: ffmpeg -i INPUT -c copy -f nut -"
+)
+WHOLE_PIPE_WARNING = (
+    "pipe: there are no results until it ends; for a live stream, pass the pipe itself to extractor.iter_extract"
 )
 
 
@@ -35,9 +36,11 @@ class MemoryVideo(ABC):
 
     Attributes:
         name: The stem of the file that it came from, if that is known.
+        is_from_pipe: Whether it came from a file object that cannot seek.
     """
 
     name = ""
+    is_from_pipe = False
     size_bytes: int | None = None
 
     @abstractmethod
@@ -45,7 +48,8 @@ class MemoryVideo(ABC):
 
 
 class EncodedVideo(MemoryVideo):
-    def __init__(self, content: bytes, path: object = None) -> None:
+    def __init__(self, content: bytes, path: object = None, *, is_from_pipe: bool = False) -> None:
+        self.is_from_pipe = is_from_pipe
         self.content = content
         self.size_bytes = len(content)
         self.name = PureWindowsPath(display_location(path)).stem if isinstance(path, str) else ""
@@ -103,6 +107,7 @@ class Pipe(MemoryVideo):
             head += file.read1()
             self._buffered_file = file  # keep a reference: garbage collection would close the raw file
             file = file.raw
+        self.is_mjpeg = head.startswith(JPEG_START)
         self._head = head
         self._read = getattr(file, "read1", file.read)
 
@@ -118,21 +123,14 @@ def convert_pipe(value: Any) -> Any:
     """Convert a pipe to a `Pipe` if its format can be streamed, or else read all of it. Other values pass through."""
     if not _is_binary_file(value) or (hasattr(value, "seekable") and value.seekable()):
         return value
-    head = _read_exactly(value, PIPE_HEAD_BYTES)
-    if head[4:8] == b"ftyp":
-        head += _read_exactly(value, MP4_HEAD_BYTES)
-    return Pipe(value, head) if STREAMING_SIGNATURE.match(head) else EncodedVideo(head + value.read())
-
-
-def _read_exactly(file: Any, size: int) -> bytes:
-    """Read `size` bytes, or fewer at the end of the file. A single read of an unbuffered file may return less."""
-    data = b""
-    while len(data) < size:
-        more = file.read(size - len(data))
-        if not more:
-            break
-        data += more
-    return data
+    first_byte = value.read(1)  # the producer may take long to start, which says nothing about the format
+    if not first_byte:
+        raise MediaError(f"{PIPE_LOCATION}: it ended without any data", hints=["did the program that writes it fail?"])
+    with warn_if_slow(log, UNSTREAMABLE_PIPE_WARNING):
+        head = read_pipe_head(value, first_byte)
+        if head.can_stream:
+            return Pipe(value, head.content)
+        return EncodedVideo(head.content + value.read(), is_from_pipe=True)
 
 
 def convert_memory_video(value: Any) -> Any:
@@ -148,7 +146,7 @@ def convert_memory_video(value: Any) -> Any:
     if hasattr(value, "get_frame_at") and hasattr(value, "metadata"):
         return DecoderVideo(value)
     if _is_binary_file(value):
-        return EncodedVideo(_read_whole(value), getattr(value, "name", None))
+        return _read_whole(value)
     return value
 
 
@@ -157,13 +155,15 @@ def _is_binary_file(value: Any) -> bool:
     return callable(getattr(value, "read", None)) and not hasattr(value, "__fspath__") and value.read(0) == b""
 
 
-def _read_whole(file: Any) -> bytes:
+def _read_whole(file: Any) -> EncodedVideo:
     """Read from the start if the file can seek, and leave its position as it was."""
+    path = getattr(file, "name", None)
     try:
         position = file.tell()
         file.seek(0)
     except (AttributeError, OSError):  # a pipe, or a response
-        return file.read()
+        with warn_if_slow(log, WHOLE_PIPE_WARNING):
+            return EncodedVideo(file.read(), path, is_from_pipe=True)
     content = file.read()
     file.seek(position)
-    return content
+    return EncodedVideo(content, path)

@@ -12,10 +12,11 @@ import shutil
 import socket
 import tempfile
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
+from ..._utils.logs import warn_if_slow
 from ...errors import MediaError, VideoFeaturesError, format_exception
 from ...storage.filesystems import READ_TIMEOUT_SECONDS, describe_url_error, open_filesystem
 from ...storage.http.connection import CERTIFICATE_ADVICE, get_proxy, is_certificate_error
@@ -28,7 +29,7 @@ from ...storage.http.retries import (
     is_temporary_dns_failure,
     url_host,
 )
-from ...storage.paths.locations import LIVE_STREAM_MESSAGE, display_location, is_http_url, is_redacted
+from ...storage.paths.locations import LIVE_PIPE_ADVICE, LIVE_STREAM_MESSAGE, display_location, is_http_url, is_redacted
 
 if TYPE_CHECKING:
     import aiohttp
@@ -43,6 +44,8 @@ DISK_RESERVE_BYTES = 256 << 20  # disk space that such a download must leave fre
 BLOCK_BYTES = 1 << 20
 HTML_TYPES = ("text/html", "application/xhtml+xml")
 MJPEG_STREAM_TYPE = "multipart/x-mixed-replace"
+# MJPEG has no timestamps. Without this option, ffmpeg would assume 25 fps.
+MJPEG_STREAM_MESSAGE = LIVE_STREAM_MESSAGE.replace("-i URL", "-use_wallclock_as_timestamps 1 -i URL")
 
 
 def get_remote_size(url: str) -> int | None:
@@ -106,7 +109,7 @@ def _open_http(url: str, fs: Any, path: str, **options: Any) -> Any:
     """Open a file that is read by range requests or, if the server has none, a temporary copy of it."""
     info = _with_retries(url, partial(fs.info, path))
     if info.get("mimetype") == MJPEG_STREAM_TYPE:
-        raise _url_error(url, LIVE_STREAM_MESSAGE)
+        raise _url_error(url, MJPEG_STREAM_MESSAGE)
     size: int | None = info["size"]
     if info.get("mimetype") in HTML_TYPES:
         _check_not_html(url, fs, path, info.get("url", url))
@@ -185,9 +188,14 @@ def _download_to_temp_file(url: str, fs: Any, path: str, size: int | None) -> IO
         display_location(url),
         "" if size is None else f" ({size / 1e6:.1f} MB)",
     )
+    endless_warning = (
+        f"{display_location(url)}: the server declares no length, and there are no results until the download ends. "
+        f"If this is a live stream, {LIVE_PIPE_ADVICE}"
+    )
     copy = tempfile.TemporaryFile(prefix="video_features-")  # noqa: SIM115  # the caller closes it
     try:
-        _with_retries(url, partial(_copy_response, url, fs, path, copy, limit))
+        with nullcontext() if size else warn_if_slow(log, endless_warning):
+            _with_retries(url, partial(_copy_response, url, fs, path, copy, limit))
     except BaseException:
         copy.close()
         raise

@@ -113,9 +113,19 @@ class FrameTimes:
 
 
 class PresentationClock:
-    """Converts the timestamps of decoded frames, in display order, to seconds that never decrease."""
+    """Converts the timestamps of decoded frames, in display order, to seconds that never decrease.
 
-    def __init__(self, time_base: Fraction, start_ticks: int, fps: Fraction) -> None:
+    If given, `correct` is first applied to each timestamp, in seconds.
+    """
+
+    def __init__(
+        self,
+        time_base: Fraction,
+        start_ticks: int,
+        fps: Fraction,
+        correct: Callable[[Fraction], Fraction] | None = None,
+    ) -> None:
+        self._correct = correct
         self._time_base = time_base
         self._start_ticks = start_ticks  # the timestamp at 0 s
         self._gap_finder = GapFinder(fps)
@@ -140,7 +150,10 @@ class PresentationClock:
         else:
             if known is not None:
                 ticks = known
-            start = self._time_base * (ticks - self._start_ticks) + self._clock_offset
+            start = self._time_base * (ticks - self._start_ticks)
+            if self._correct is not None:
+                start = self._correct(start)
+            start += self._clock_offset
             if start < self._last:
                 start = self._repair_backward_step(start, expected)
         held = start - self._last  # the duration of the previous frame

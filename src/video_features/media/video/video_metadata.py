@@ -6,6 +6,7 @@ import logging
 from contextlib import suppress
 from fractions import Fraction
 from functools import cached_property
+from itertools import islice
 from typing import Any
 
 import av.error
@@ -13,10 +14,12 @@ from av.format import Flags
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
+from ...messages import Hint
 from ..containers.container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
 from ..containers.file_track import FileTrack
 from ..parsers.h264 import FieldCoding
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
+from ..sources.image_folders import IMAGE_SUFFIXES
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
 from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
@@ -30,6 +33,7 @@ RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal
 MAX_FPS_RATIO = Fraction(5, 4)  # warn if the real frame rate exceeds the declared one by this factor
 MAX_FRAME_COUNT_ERROR = Fraction(2, 100)  # the declared rate is corrected if it mispredicts the frame count by more
 MAX_HIDDEN_PACKET_SHARE = Fraction(1, 10)  # warn if a larger share of the packets produces no frame
+MAX_IMAGES_IN_PHOTO = 3  # a JPEG file may also hold a gain map, a depth map or a second view
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
 
 
@@ -44,9 +48,22 @@ class VideoTrackMetadata(FileTrack[Frame]):
         self.fields = FieldCoding.detect(container, stream)  # None unless the video is field-coded
         self.time_scale = Fraction(1) if self.fields is None else self.fields.time_scale
         self.fps = _declared_fps(stream) if self.fields is None else self.fields.fps  # `check_header` may correct it
+        if self.fields is None and _lacks_frame_rate(container, stream):
+            self._apply_source_fps()
         self._is_interlaced = False  # True after any interlaced frame, whose fields may be separate packets
         self.gaps = MissingFrameDetector(container)
         self.has_gap = self.gaps.has_gap if self.gaps.may_exist else None
+
+    def _apply_source_fps(self) -> None:
+        """Rescale the timestamps that FFmpeg generates at its default rate. Without `source_fps`, warn."""
+        if self.container.source_fps is None:
+            self.container.warnings.add(
+                f"the video has neither timestamps nor a frame rate, so {DEFAULT_FPS} fps are assumed",
+                hints=[Hint("set {source_fps} to the real rate")],
+            )
+        else:
+            self.fps = as_fraction(self.container.source_fps)
+            self.time_scale = DEFAULT_FPS / self.fps
 
     @property
     def packets_per_frame(self) -> Fraction:
@@ -62,6 +79,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     @property
     def is_length_stated(self) -> bool:
+        if self.container.has_placeholder_length:
+            return False
         # The header also counts empty packets, which repeat a frame or accompany B-frames in AVI.
         is_avi = self.container.format == "avi"
         is_uncertain = self.container.format == "ivf" or (is_avi and self.stream.codec_context.has_b_frames)
@@ -149,6 +168,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
     @cached_property
     def _declared_frames(self) -> int:
         """The frame count in the header, or 0."""
+        if self.container.has_placeholder_length:
+            return 0
         count, entries = self.stream.frames, self.stream.index_entries
         if self._avi_frames or (self.container.format == MP4 and len(entries) == count):
             count = sum(entry.size > 0 for entry in entries)  # an empty packet repeats a frame
@@ -278,6 +299,25 @@ def _add_to_audio_runs(runs: list[list[int]], pts: int, time_base: Fraction) -> 
             last_run[1] = pts
             return
     runs.append([pts, pts])
+
+
+def _lacks_frame_rate(container: Container, stream: Any) -> bool:
+    """Return True for concatenated images, such as MJPEG, and for raw H.264 or HEVC without timing information."""
+    if container.format in ("h264", "hevc"):
+        return not stream.codec_context.framerate
+    is_image_format = container.format.endswith(("_pipe", "mjpeg", "mpjpeg"))
+    if not is_image_format or container.format in ("gif_pipe", "webp_pipe"):  # animations time their frames
+        return False
+    if container.is_live or container.identity.is_stills:
+        return True
+    if container.location.lower().endswith((*IMAGE_SUFFIXES, ".mpo")):
+        return False
+    count = 0
+    with container.probe() as handle:
+        for packet in islice(iter_packets(handle), MAX_IMAGES_IN_PHOTO + 1):
+            if packet.size:
+                count += 1
+    return count > MAX_IMAGES_IN_PHOTO
 
 
 def _declared_fps(stream: Any) -> Fraction:

@@ -22,6 +22,7 @@ from ..rendering.alpha import create_webm_alpha_decoder
 from ..rendering.frame_converter import FrameConverter, frame_to_cpu
 from ..rendering.frame_filters import Deinterlacer
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions
+from ..timeline.live_clocks import LiveVideoClock
 from ..timeline.timestamps import MAX_GAP_SECONDS, PresentationClock
 from .decoding_times import MAX_DELAYED_FRAMES, DecodingTimes
 from .nvdec import create_gpu_decoder
@@ -43,7 +44,8 @@ class VideoFileTrack(VideoTrackMetadata):
         self.skips_frames = False  # True if frames that no model samples may come without pixels
         self.decodes_all_packets = True  # False when seeking
         seconds_per_tick = self._time_base or 1 / self.fps
-        self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps)  # turns timestamps into seconds
+        correct = LiveVideoClock(self.fps, container.live_faults).correct if container.is_live else None
+        self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps, correct)
         has_b_frames = bool(stream.codec_context.has_b_frames)
         self.decoding_times = DecodingTimes(container.format, self.codec, has_b_frames=has_b_frames)
         self._converter = FrameConverter(container, stream, options)

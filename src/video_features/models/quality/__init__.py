@@ -95,7 +95,10 @@ class QualityExtractor(Extractor):
             audio = source.sound_track(options)
         except NotApplicableError:
             audio = None
-        return QualitySampler(self.settings, video, audio, segment, lambda: read_frame_times(options), has_own_grid)
+        is_live = getattr(source, "is_live", False)
+        return QualitySampler(
+            self.settings, video, audio, segment, lambda: read_frame_times(options), has_own_grid, is_live=is_live
+        )
 
 
 def has_opencv() -> bool:

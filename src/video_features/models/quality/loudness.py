@@ -54,12 +54,20 @@ class LoudnessMeter:
             step += 1
 
     def read(self, seconds: Fraction) -> float:
-        """Return the loudness in LUFS of the step that contains this time. Call this after the last `add`."""
-        self._flush()
+        """Return the loudness in LUFS of the step that contains this time. Add all of the step's audio first."""
         step = self._find_step(seconds)
+        if step == self._pending_key[0]:
+            self._flush()
         if not self._energy.get(step):
             return SILENCE_LUFS
         return max(OFFSET_DB + 10 * math.log10(self._energy[step] / self._seconds[step]), SILENCE_LUFS)
+
+    def discard_before(self, seconds: Fraction) -> None:
+        """Free the steps that end by this time."""
+        first_kept = self._find_step(seconds)
+        for step in list(self._energy):
+            if step < first_kept:
+                del self._energy[step], self._seconds[step]
 
     def _find_step(self, seconds: Fraction) -> int:
         return math.floor((seconds - self._origin) / self.step_seconds)

@@ -32,6 +32,8 @@ MAX_PAIR_SECONDS = 1.2  # frames that are further apart are stills, or have a ti
 UNRELATED_CORRELATION = 0.35  # below this, motion does not explain the change between two frames
 DOUBTFUL_CORRELATION = 0.55  # below this, a pair is a cut if neither of its neighbors is as low
 MAX_CONSECUTIVE_CUTS = 2  # more unrelated pairs in a row are motion that is too fast to follow
+CONTEXT_FRAMES = MAX_CONSECUTIVE_CUTS + 1  # a frame's motion depends on this many frames on each side
+MAX_AUDIO_LAG_SECONDS = 15  # live audio that is further behind has stopped; ffmpeg interleaves within 10 s
 
 
 @dataclass
@@ -57,10 +59,14 @@ class QualitySampler(FrameSampler):
         segment: Segment | None,
         read_frame_times: Callable[[], FrameTimes],
         has_own_grid: bool,
+        *,
+        is_live: bool,
     ) -> None:
         super().__init__(settings, FrameSource(video, segment, read_frame_times, has_own_grid))
         self.meter = LoudnessMeter(STEPS_PER_SECOND, self.segment.start if has_own_grid else Fraction(0))
+        self.is_live = is_live
         self._audio = audio
+        self._audio_end = Fraction(0)
         self._is_segmented = has_own_grid
         self._latest: Frame | None = None
 
@@ -92,8 +98,15 @@ class QualitySampler(FrameSampler):
         minimum = 1 if self.segment == Segment() else 0  # a whole video always has a step: see `finish`
         return max(super().expected_count(), minimum)
 
+    def awaits_audio(self, seconds: Fraction) -> bool:
+        """Return whether a live source may still deliver audio from before this time."""
+        if self._audio is None or self._audio_end >= seconds:
+            return False
+        return self._latest is None or self._latest.seconds < seconds + MAX_AUDIO_LAG_SECONDS
+
     def _push_audio(self, chunk: AudioChunk) -> None:
         assert self._audio is not None
+        self._audio_end = chunk.end_seconds
         step = self.meter.step_seconds  # the first and the last step may extend beyond the range
         if chunk.end_seconds > self.segment.start - step:
             self.meter.add(chunk)
@@ -116,12 +129,18 @@ class QualityStream(Stream):
 
 
 class QualityChain:
-    """Implements `Chain`. All time steps come from `drain`, because the audio may be read after the last frame."""
+    """Implements `Chain`.
+
+    All time steps of a file come from `drain`, because its audio may be read after the last frame. The tracks of a live
+    source are interleaved, so `push` returns its time steps.
+    """
 
     def __init__(self, stream: Stream, sampler: QualitySampler) -> None:
         self._stream = stream
+        self._sampler = sampler
         self._meter = sampler.meter
         self._frames: list[_MeasuredFrame] = []
+        self._num_returned = 0  # this many frames at the start of `_frames` are kept only as context
         self._previous: Future[ActiveImage] | None = None
         self._running: deque[Future[None]] = deque()
 
@@ -132,9 +151,23 @@ class QualityChain:
                 self._frames.append(_MeasuredFrame(item.source_seconds, []))
                 self._submit(item, self._frames[-1])
             self._frames[-1].steps.append(EmbeddingSpan(item.seconds, item.end_seconds))
-        return ()
+        return self._take_finished() if self._sampler.is_live else ()
 
     end = push
+
+    def _take_finished(self) -> list[TimedEmbedding]:
+        """Return the time steps that no later frame or audio can change, and free the frames before their context."""
+        self._wait(max_running=1)
+        stop = len(self._frames) - len(self._running) - CONTEXT_FRAMES
+        while stop > self._num_returned and self._sampler.awaits_audio(self._frames[stop - 1].steps[-1].end_seconds):
+            stop -= 1
+        if stop <= self._num_returned:
+            return []
+        steps = list(self._iter_steps(stop))
+        self._meter.discard_before(steps[-1].span.seconds)
+        self._num_returned = min(stop, CONTEXT_FRAMES)
+        del self._frames[: stop - self._num_returned]
+        return steps
 
     def _submit(self, item: Frame, frame: _MeasuredFrame) -> None:
         """Measure `item` in the background, and compare it with the previous frame. The results go into `frame`."""
@@ -154,13 +187,20 @@ class QualityChain:
         return all(task.done() for task in self._running)
 
     def drain(self) -> Iterator[TimedEmbedding]:
-        """Yield the measures of every time step. A frame's motion is the mean of the pairs before and after it."""
         self._wait(max_running=0)
         self._previous = None
-        pairs = [None, *_iter_motion_rates(self._frames), None]
-        for frame, neighbors in zip(self._frames, pairwise(pairs), strict=False):  # there may be no frames
+        yield from self._iter_steps(len(self._frames))
+
+    def _iter_steps(self, stop: int) -> Iterator[TimedEmbedding]:
+        """Yield the new time steps of the frames before index `stop`.
+
+        A frame's motion is the mean of the pairs before and after it.
+        """
+        pairs = [None, *_iter_motion_rates(self._frames[: stop + CONTEXT_FRAMES]), None]
+        for index in range(self._num_returned, stop):
+            frame = self._frames[index]
             assert frame.appearance is not None
-            rates = [pair for pair in neighbors if pair is not None]
+            rates = [pair for pair in pairs[index : index + 2] if pair is not None]
             is_still = len(frame.steps) > MAX_PAIR_SECONDS * STEPS_PER_SECOND
             if is_still:
                 camera, objects, frozen = 0.0, 0.0, 1.0

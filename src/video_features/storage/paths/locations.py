@@ -19,7 +19,11 @@ HTTP_SCHEMES = ("http:", "https:")
 REDACTED_SUFFIX = "?…"  # marks a stored URL whose query or credentials were removed
 # Cameras and broadcasts, which are endless and cannot be read twice.
 LIVE_SCHEMES = ("mms", "rist", "rtmp", "rtmps", "rtp", "rtsp", "rtsps", "srt", "srtp", "tcp", "udp")
-LIVE_STREAM_MESSAGE = "a live stream, which has no end; record it to a file first: ffmpeg -i URL -t 60 -c copy a.mkv"
+LIVE_PIPE_ADVICE = (
+    "pipe the stdout of `ffmpeg -i URL -c copy -f nut -` into Python's extractor.iter_extract, or save a minute by "
+    "replacing `-f nut -` with `-t 60 a.mkv`"
+)
+LIVE_STREAM_MESSAGE = f"a live stream, which has no end; {LIVE_PIPE_ADVICE}"
 NOT_UTF8 = re.compile("[\udc80-\udcff]")  # surrogate escapes, which stand for undecodable bytes in file names
 WRONG_ENCODING_MESSAGE = (
     "the name is not UTF-8, perhaps Windows-1252; if it comes from a list, save the list as UTF-8 "
