@@ -44,7 +44,9 @@ class Camera:
     def read(self, size=-1):
         data = self._file.read(size)
         if size < 0 or (size and not data):
-            assert self.may_end.wait(DEADLOCK_SECONDS), "the reader waits for the end of the stream"
+            is_released = self.may_end.wait(DEADLOCK_SECONDS)
+            self.may_end.set()  # FFmpeg retries a failed read
+            assert is_released, "the reader waits for the end of the stream"
         return data
 
 

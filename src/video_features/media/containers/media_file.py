@@ -27,6 +27,7 @@ class MediaFile:
     """A file in any format that FFmpeg reads. Implements `MediaSource`."""
 
     container_class = Container
+    audio_track_class = AudioFileTrack
 
     def __init__(
         self,
@@ -81,7 +82,7 @@ class MediaFile:
             self._audio_streams[selector] = select_audio_stream(self.container, selector)
         stream = self._audio_streams[selector]
         if stream.index not in self._audio_tracks:
-            self._audio_tracks[stream.index] = AudioFileTrack(self.container, stream)
+            self._audio_tracks[stream.index] = self.audio_track_class(self.container, stream)
         return self._audio_tracks[stream.index]
 
     def read_frame_times(self, options: ReadOptions) -> FrameTimes:

@@ -12,11 +12,13 @@ from typing import IO, TYPE_CHECKING, Any, NoReturn, cast
 import numpy as np
 
 from ...errors import MediaError
+from ..audio.audio_track import AudioFileTrack
 from ..containers.container import NO_EXTERNAL_ACCESS, Container
 from ..containers.media_file import MediaFile
 from ..formats.stills import Stills
 from ..identification.identity import Identity
-from ..source import Frame, FramePredicate, ReadOptions, Track
+from ..source import DEFAULT_READ_OPTIONS, Frame, FramePredicate, ReadOptions, Track
+from ..timeline.live_clocks import LiveAudioAligner
 from ..timeline.segments import Segment
 from .memory_frames import FrameIterator
 from .memory_sources import PIPE_LOCATION, Pipe
@@ -89,7 +91,7 @@ class _RecordingReader:
         if not self._pipe.is_mjpeg:
             return NO_EXTERNAL_ACCESS
         # FFmpeg would wait for 40 frames to measure the rate of the timestamps that it generates itself.
-        options = {**NO_EXTERNAL_ACCESS["container_options"], "fpsprobesize": "0"}
+        options = {**NO_EXTERNAL_ACCESS["container_options"], "analyzeduration": "1"}
         return {"format": "jpeg_pipe", "container_options": options}
 
     def read(self, size: int) -> bytes:
@@ -123,8 +125,15 @@ class _LiveContainer(Container):
         _refuse_second_pass(self.location)
 
 
+class _LiveAudioTrack(AudioFileTrack):
+    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+        super().__init__(container, stream, options)
+        self._aligner = LiveAudioAligner(container.location, container.live_faults)
+
+
 class LiveFile(MediaFile):
     """An encoded stream from a pipe."""
 
     container_class = _LiveContainer
+    audio_track_class = _LiveAudioTrack
     is_live = True
