@@ -24,6 +24,7 @@ from typing import Any
 
 from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
+from ..media.sources.memory_sources import PIPE_LOCATION
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
 from ..messages import Message
@@ -231,7 +232,9 @@ class SegmentFile:
     def _match_source(self, source: MediaSource) -> dict[str, Match]:
         """Match the table's names against a video: by its given path, then by its real path, then by links to it."""
         address = display_location(source.identity.address)
-        matches = self._match([describe_file(address, source.location)])
+        # Tables call a pipe by the name of its features, although messages do not.
+        given_path = source.identity.name if source.location == PIPE_LOCATION else source.location
+        matches = self._match([describe_file(address, given_path)])
         target = describe_file(canonical_location(address))
         if not any(match.videos for match in matches.values()):
             matches = self._match([target])

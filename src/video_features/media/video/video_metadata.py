@@ -304,7 +304,8 @@ def _add_to_audio_runs(runs: list[list[int]], pts: int, time_base: Fraction) -> 
 def _lacks_frame_rate(container: Container, stream: Any) -> bool:
     """Return True for concatenated images, such as MJPEG, and for raw H.264 or HEVC without timing information."""
     if container.format in ("h264", "hevc"):
-        return not stream.codec_context.framerate
+        has_parameters = stream.codec_context.width > 0  # not if the first keyframe comes late
+        return has_parameters and not stream.codec_context.framerate
     is_image_format = container.format.endswith(("_pipe", "mjpeg", "mpjpeg"))
     if not is_image_format or container.format in ("gif_pipe", "webp_pipe"):  # animations time their frames
         return False
