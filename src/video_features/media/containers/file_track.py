@@ -160,7 +160,7 @@ class FileTrack(Generic[S]):
                 self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
         if self.encryption_guard.spans or packet.has_sidedata("encryption_info"):
             yield from self._raise_if_encrypted(packet)
-        if self.container.is_live and packet.is_corrupt:
+        if self.container.is_live and packet.is_corrupt and self.container.format in BROADCAST_FORMATS:
             self._report_live_fault(f"a packet of the {self.kind} is incomplete", "probably packet loss")
         try:
             for decoded in self._decode_packet(packet):
