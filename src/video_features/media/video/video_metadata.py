@@ -17,9 +17,9 @@ from ...errors import MediaError, pluralize
 from ...messages import Hint
 from ..containers.container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
 from ..containers.file_track import FileTrack
+from ..file_kinds import IMAGE_SUFFIXES
 from ..parsers.h264 import FieldCoding
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
-from ..sources.image_folders import IMAGE_SUFFIXES
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
 from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
