@@ -175,7 +175,7 @@ FAULTS = [
     Fault(
         "audio has the wrong sample rate",
         "media/audio/resampling.py",
-        "is_same_rate = chunk.rate == self.rate",
+        "is_same_rate = source_rate == self.rate",
         "is_same_rate = True",
         "models/test_vggish.py -k resampled",
     ),

@@ -1,18 +1,23 @@
 """`open_video` returns the frames that PyAV decodes from start to end, in whatever order they are requested."""
 
+from collections import Counter
 from fractions import Fraction
 
 import av
 import numpy as np
 import pytest
+import soxr
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from PIL import Image
 
 from support.media.archives import write_archive
-from support.media.media_files import make_reproducible, tones, write_audio
+from support.media.corpus import remux
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import make_reproducible, tones, write_audio, write_video
 from support.media.numbered_frames import numbered, read_index
 from video_features import MediaError, Video, open_video
+from video_features.media.audio.audio_track import AudioFileTrack
 
 FORMS = {
     "h264.mp4": ("libx264", {"b-adapt": "0"}),
@@ -27,10 +32,10 @@ FORMS = {
 }
 
 
-def encode(path, durations, *, gop=12, b_frames=2, lost_packets=0):
+def encode(path, durations, *, gop=12, b_frames=2, lost_packets=0, **other_options):
     codec, options = FORMS[path.name]
     with av.open(str(path), "w") as container:
-        options = {**options, "g": str(gop), "bf": str(b_frames)}
+        options = {**options, **other_options, "g": str(gop), "bf": str(b_frames)}
         stream = container.add_stream(codec, rate=25, width=64, height=32, options=options)
         make_reproducible(stream)
         packets = []
@@ -107,11 +112,63 @@ def test_packets_without_a_frame_are_not_counted(name, tmp_path):
         np.testing.assert_array_equal(video.get_frames_at([30, 0]), expected[[30, 0]])
 
 
-def test_truncated_file_has_no_frame_count(tmp_path):
+def test_truncated_file_has_only_its_intact_range(tmp_path):
     path = encode(tmp_path / "h264.mkv", [1] * 200)
     path.write_bytes(path.read_bytes()[: path.stat().st_size // 2])
     with open_video(path) as video, pytest.raises(MediaError, match="truncated"):
         _ = video.num_frames
+    with open_video(path, start_seconds=0.4, end_seconds=1) as video:
+        assert (numbers(video), video.fps) == (list(range(10, 25)), 25)
+
+
+@pytest.fixture
+def lost_keyframe(tmp_path):
+    whole = encode(tmp_path / "h264.mp4", [1] * 90, gop=30, b_frames=0, sc_threshold="0")
+    return remux(whole, tmp_path / "lost.mp4", lambda k, packet: k != 30)
+
+
+def test_frames_that_a_lost_packet_takes_along_are_not_counted(lost_keyframe, caplog):
+    expected = decode_sequentially(lost_keyframe)
+    with open_video(lost_keyframe) as video:
+        assert video.num_frames == len(expected) < 89
+        np.testing.assert_array_equal(video.get_frames_at([70, 31]), expected[[70, 31]])
+    assert f"89 frames, but {len(expected)} are displayed" in caplog.text
+
+
+def test_index_that_proves_wrong_while_reading_is_replaced(lost_keyframe, monkeypatch, caplog):
+    monkeypatch.setattr("video_features.media.seeking.frame_locator.MAX_CHECKED_HOLES", 0)
+    expected = decode_sequentially(lost_keyframe)
+    with open_video(lost_keyframe) as video:
+        np.testing.assert_array_equal(list(video), expected)
+        assert video.num_frames == len(expected)
+    with open_video(lost_keyframe) as video:
+        np.testing.assert_array_equal(video.get_frames_at([31, -1]), expected[[31, -1]])
+    assert "num_frames and the indices of the frames have changed" in caplog.text
+
+
+@pytest.mark.slow
+def test_packed_b_frames_in_matroska(path, tmp_path):
+    if b"libxvid" not in ffmpeg("-encoders"):
+        pytest.skip("this ffmpeg is built without libxvid")
+    ffmpeg("-i", path, "-c:v libxvid -bf 2 -q:v 2", tmp_path / "a.avi")
+    ffmpeg("-fflags +genpts -i", tmp_path / "a.avi", "-c copy", tmp_path / "a.mkv")
+    expected = decode_sequentially(tmp_path / "a.mkv")
+    with open_video(tmp_path / "a.mkv") as video:
+        assert video.num_frames == len(expected)
+        np.testing.assert_array_equal(video.get_frames_at([70, 3, -1]), expected[[70, 3, -1]])
+        start = video.frame_seconds[50]
+    with open_video(tmp_path / "a.mkv", start_seconds=start) as video:
+        np.testing.assert_array_equal(list(video), expected[50:])
+
+
+@pytest.mark.parametrize("name", ["a.mp4", "a.mkv"])
+@pytest.mark.parametrize("fps", [Fraction(30), Fraction(30_000, 1001), Fraction(240), Fraction(3, 10)])
+def test_rounded_time_means_the_frame_that_it_was_computed_from(name, fps, tmp_path):
+    indices = np.arange(40)
+    with open_video(write_video(tmp_path / name, numbered(40), fps=fps)) as video:
+        for seconds in (indices / float(fps), (indices + 0.5) / float(fps)):
+            for times in (seconds, seconds.astype(np.float32).tolist()):
+                assert numbers(video.get_frames_played_at(times)) == indices.tolist()
 
 
 def test_every_kind_of_source(path, tmp_path):
@@ -146,14 +203,66 @@ def test_audio_of_a_range(tmp_path):
     with open_video(write_audio(tmp_path / "a.wav", samples), start_seconds=0.5, end_seconds=1.5) as video:
         np.testing.assert_allclose(video.get_audio(16_000), samples[8000:24_000].mean(1) / 32768, atol=1e-6)
         assert video.get_audio(8000).shape == (8000,)
+        np.testing.assert_array_equal(video.get_audio(16_000, mono=False), samples[8000:24_000].T / 32768)
+        resampled = soxr.resample(samples / 32768, 16_000, 8000)
+        np.testing.assert_allclose(video.get_audio(8000, mono=False), resampled[4000:12_000].T, atol=1e-5)
         assert video.duration_seconds == 1
 
 
-def test_late_audio_stays_aligned_with_the_frames(tmp_path):
+@pytest.mark.parametrize(
+    ("name", "codec"),
+    [("a.m4a", "alac"), ("a.mka", "libmp3lame"), ("a.wav", "pcm_s16le"), ("a.mp3", "libmp3lame"), ("a.ts", "mp2")],
+)
+def test_late_audio_range_is_exact_and_decodes_few_packets(name, codec, tmp_path, monkeypatch):
+    path = write_audio(tmp_path / name, tones(12, rate=22_050), rate=22_050, codec=codec)
+    with av.open(str(path)) as container:
+        decoded = np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
+    full_scale = 1 if decoded.dtype == np.float32 else -float(np.iinfo(decoded.dtype).min)
+    expected = soxr.resample(decoded / full_scale, 22_050, 16_000)
+    counts = Counter()
+    decode = AudioFileTrack.decode
+
+    def count_and_decode(track, packet):
+        counts[start] += 1
+        return decode(track, packet)
+
+    monkeypatch.setattr(AudioFileTrack, "decode", count_and_decode)
+    for start in (0, 9):
+        with open_video(path, start_seconds=start, end_seconds=start + 2) as video:
+            np.testing.assert_allclose(video.get_audio(16_000), expected[start * 16_000 :][:32_000], atol=1e-4)
+    assert 0 < counts[9] < 1.5 * counts[0]
+
+
+@pytest.mark.slow
+def test_late_audio_range_of_ogg_vorbis_with_short_blocks(tmp_path):
+    clicks = tones(4, rate=44_100)
+    clicks[::4000] = -32_000  # each click makes the encoder switch to short blocks
+    ffmpeg("-i", write_audio(tmp_path / "a.wav", clicks, rate=44_100), "-c:a libvorbis", tmp_path / "a.ogg")
+    with av.open(str(tmp_path / "a.ogg")) as container:
+        expected = np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
+    for centiseconds in range(300, 312):
+        with open_video(tmp_path / "a.ogg", start_seconds=centiseconds / 100) as video:
+            np.testing.assert_array_equal(video.get_audio(44_100), expected[441 * centiseconds :])
+
+
+@pytest.mark.parametrize(("suffix", "codec"), [(".ts", "mp2"), (".aac", "aac")])
+def test_late_audio_range_of_concatenated_files(suffix, codec, tmp_path):
+    path = tmp_path / f"a{suffix}"
+    parts = [
+        write_audio(path, tones(seconds, rate=rate), rate=rate, codec=codec).read_bytes()
+        for seconds, rate in ((1, 16_000), (1, 24_000), (5, 16_000))
+    ]
+    path.write_bytes(b"".join(parts))
+    with open_video(path) as whole, open_video(path, start_seconds=4, end_seconds=5) as late:
+        np.testing.assert_array_equal(late.get_audio(8000), whole.get_audio(8000)[32_000:40_000])
+
+
+@pytest.mark.parametrize("delay", [160, 8000])
+def test_late_audio_stays_aligned_with_the_frames(delay, tmp_path):
     samples = tones(1)
-    path = write_audio(tmp_path / "a.mkv", samples, pts=lambda k: k + 8000, pictures=numbered(40))
+    path = write_audio(tmp_path / "a.mkv", samples, pts=lambda k: k + delay, pictures=numbered(40))
     with open_video(path) as video:
-        np.testing.assert_array_equal(video.get_audio(16_000), np.pad(samples[:, 0], (8000, 0)) / 32768)
+        np.testing.assert_array_equal(video.get_audio(16_000), np.pad(samples[:, 0], (delay, 0)) / 32768)
 
 
 def test_request_beyond_the_memory_limit_decodes_nothing(path, monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import logging
 import math
 import os
@@ -10,6 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from .logs import log_and_ignore
 
@@ -21,6 +23,7 @@ ARCHITECTURE_NAMES = {"amd64": "x86_64", "aarch64": "arm64"}  # operating system
 
 _first_pid = os.getpid()
 _owner_pid: int | None = None
+_leaked_after_fork: WeakValueDictionary[int, object] = WeakValueDictionary()  # by `id`
 
 
 def on_fork(
@@ -32,6 +35,22 @@ def on_fork(
     """Register hooks for every fork. The child has no other threads, so a lock that one of them held stays locked."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
+
+
+def leak_after_fork(value: object) -> None:
+    """Keep forked processes from ever freeing an object, even if it is already garbage at the time of the fork.
+
+    The destructor of a native object may wait for its threads, which a forked process does not have.
+    """
+    _leaked_after_fork[id(value)] = value
+
+
+def _leak_inherited_objects() -> None:
+    for value in _leaked_after_fork.values():
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))  # a normal reference would be dropped at exit
+
+
+on_fork(in_child=_leak_inherited_objects)
 
 
 def mark_as_own_process() -> None:

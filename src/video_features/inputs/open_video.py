@@ -66,7 +66,7 @@ def open_video(
         max_bytes=run.memory_limit or default_memory_limit(processes=1),
         channels=decoding.channels,
         box=decoding.box,
-        owns_source=True,
+        opened_from=video.source,
     )
 
 

@@ -11,29 +11,40 @@ With a time range, indices count from the range's first frame, whereas times sti
 from __future__ import annotations
 
 import operator
-from bisect import bisect_left
+import os
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing
+from copy import deepcopy
 from fractions import Fraction
-from functools import cached_property, lru_cache
+from functools import cached_property, partial
 from typing import Any, SupportsFloat, SupportsIndex
 
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.process import leak_after_fork
 from ..errors import MediaError, NotApplicableError, pluralize
 from ..messages import Hint, either
+from .audio.audio_track import AudioFileTrack
 from .audio.downmix import Downmixer
-from .audio.resampling import MonoResampler
+from .identification.identity import Source
 from .rendering.box import Box, crop_rgb
-from .source import RGB, AudioChunk, Frame, FramePredicate, FrameTrack, MediaSource, ReadOptions, Track
-from .timeline.frame_ranges import FrameRange
+from .seeking.audio_ranges import read_audio_range
+from .seeking.frame_locator import FrameLocator, FrameMismatchError
+from .source import RGB, MediaSource, ReadOptions, Track
+from .sources.source_handle import SourceHandle
 from .timeline.segments import Segment, format_seconds
-from .timeline.timestamps import MIN_AUDIO_GAP_SECONDS, FrameTimes
 
 FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
+# Matroska rounds the times of frames to milliseconds. A time that is a whole millisecond early is no rounding error.
+CONTAINER_ROUNDING_SECONDS = 0.00099
+MAX_TOLERANCE_FRAMES = 0.4  # however imprecise a time is, the middle of a frame means that frame
 SAMPLE_BYTES = 4
+
+
+def _ignore_sample(track: Track, sample: Any) -> None:
+    pass
 
 
 class VideoReader:
@@ -41,6 +52,7 @@ class VideoReader:
 
     Frames are RGB, as displayed. Indices count from the first frame of the time range, and seconds from the start of
     the file. Iterating yields each frame, uint8 (H, W, 3), in constant memory. Use a reader in one thread at a time.
+    After a fork or pickling, as in the workers of a `DataLoader`, a reader opens its source again.
 
     Attributes:
         columns: The other cells of the video's row in its list, by column name. Cells of CSV and .xlsx are strings.
@@ -56,20 +68,29 @@ class VideoReader:
         max_bytes: int,
         channels: str = "mean",
         box: Sequence[int] | None = None,
-        owns_source: bool = False,
-        on_sample: Callable[[Track, Any], object] = lambda track, sample: None,
+        opened_from: Source | None = None,
+        on_sample: Callable[[Track, Any], object] = _ignore_sample,
     ) -> None:
         self.columns = columns
-        self._source = source
+        self._handle = SourceHandle(source, opened_from)
         self._options = options
         self._segment = segment or Segment()
         self._max_bytes = max_bytes
         self._channels = channels
         self._box = None if box is None else Box(*box)
-        self._owns_source = owns_source
         self._on_sample = on_sample
         self._iteration: Generator[RGB, None, None] | None = None
-        self._is_closed = False
+        self._iteration_pid = 0  # the process that began the iteration
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**self.__dict__, "_iteration": None, "_on_sample": _ignore_sample}
+
+    def __copy__(self) -> VideoReader:
+        return deepcopy(self)  # a copy that shared the source would close it for both readers
+
+    def __del__(self) -> None:
+        # An unclosed PyAV container is left to the garbage collector, which may next run in a forked process.
+        self.close()
 
     def __enter__(self) -> VideoReader:
         return self
@@ -80,10 +101,7 @@ class VideoReader:
     def close(self) -> None:
         """Close the video. The frames that it has returned remain valid."""
         self._end_iteration()
-        if self._owns_source and not self._is_closed:
-            self._source.warnings.finish()
-            self._source.__exit__(None, None, None)
-        self._is_closed = True
+        self._handle.close()
 
     @property
     def num_frames(self) -> int:
@@ -93,8 +111,7 @@ class VideoReader:
     @cached_property
     def fps(self) -> float:
         """The average frame rate of the file."""
-        _ = self._times  # corrects the rate of a wrong header
-        return float(self._track.fps)
+        return float(self._locator.measure_fps())
 
     @property
     def start_seconds(self) -> float:
@@ -114,10 +131,10 @@ class VideoReader:
         start, end = self._extent
         return float(end - start)
 
-    @cached_property
+    @property
     def frame_seconds(self) -> npt.NDArray[np.float64]:
         """The presentation time of each frame, float64 (num_frames,). Read-only."""
-        seconds = np.asarray(self._times.starts, np.float64)[self._indices.start : self._indices.stop]
+        seconds = self._locator.seconds[self._indices.start : self._indices.stop]
         seconds.flags.writeable = False
         return seconds
 
@@ -126,10 +143,14 @@ class VideoReader:
 
     def __iter__(self) -> Iterator[RGB]:
         self._end_iteration()  # two decoders cannot take turns on one remote file
-        self._iteration = iteration = self._decode(self._indices)
+        self._iteration = iteration = self._decode_all()
+        self._iteration_pid = pid = os.getpid()
+        leak_after_fork(iteration)
         for rgb in iteration:
             yield rgb.copy()  # the frame may be read-only, or a view of the caller's own array
-            self._check_open()
+            if pid != os.getpid():
+                raise RuntimeError("this iteration began in another process; iterate over the video again")
+            self._handle.check_open()
             if self._iteration is not iteration:
                 raise RuntimeError("another iteration over this video has begun; use itertools.tee or pairwise")
 
@@ -146,6 +167,110 @@ class VideoReader:
             IndexError: There is no such frame.
             MediaError: A frame cannot be decoded, or the result would exceed the memory limit.
         """
+        requested = list(indices)
+        return self._read_with_fallback(lambda: requested)
+
+    def get_frames_played_at(self, seconds: Iterable[SupportsFloat]) -> RGB:
+        """Decode the frames that are displayed at these times. See `get_frames_at`.
+
+        A time that misses the start of a frame only by rounding, to float32 or by the container, means that frame.
+
+        Raises:
+            IndexError: A time lies outside the video or its time range. The end itself is outside.
+        """
+        times = np.array([float(time) for time in seconds])
+        return self._read_with_fallback(partial(self._find_frames_played_at, times))
+
+    def get_audio(self, sample_rate: int, *, mono: bool = True) -> npt.NDArray[np.float32]:
+        """Decode the audio of the video or its time range. Audio that starts late is preceded by silence.
+
+        Args:
+            sample_rate: The rate to resample to, in Hz.
+            mono: Whether to mix the channels, as the `channels` setting specifies.
+
+        Returns:
+            float32 (n,) with full scale at ±1. With `mono=False`, (channels, n) in FFmpeg's channel order.
+
+        Raises:
+            MediaError: There is no audio, it cannot be decoded, or it would exceed the memory limit.
+        """
+        rate = operator.index(sample_rate)
+        if rate <= 0:
+            raise ValueError(f"sample_rate must be positive, got {rate}")
+        track = self._source.sound_track(self._options)
+        assert isinstance(track, AudioFileTrack)
+        self._check_audio_memory(track, rate * SAMPLE_BYTES * (1 if mono else track.channels))
+        mixer = Downmixer(track, self._channels, in_16_bits=False) if mono else None
+        samples = read_audio_range(track, self._segment, rate, mixer, partial(self._on_sample, track))
+        return np.ascontiguousarray(samples.T)
+
+    @property
+    def _source(self) -> MediaSource:
+        return self._handle.get()
+
+    @cached_property
+    def _locator(self) -> FrameLocator:
+        return FrameLocator(self._handle, self._options, self._segment)
+
+    @property
+    def _indices(self) -> range:
+        """The frames of the file that lie in the time range."""
+        locator = self._locator
+        if not locator.indices:
+            raise self._explain_empty_range("video", locator.times.starts[0], locator.times.end)
+        return locator.indices
+
+    @cached_property
+    def _extent(self) -> tuple[Fraction, Fraction]:
+        try:
+            indices = self._indices
+        except NotApplicableError:
+            audio = self._source.sound_track(self._options)
+            end = audio.start_seconds + audio.duration()
+            if self._segment.start >= end:
+                raise self._explain_empty_range("audio", audio.start_seconds, end) from None
+            return self._segment.overlap(audio.start_seconds, end)
+        times = self._locator.times
+        return self._segment.overlap(times.start_of(indices.start), times.start_of(indices.stop))
+
+    def _explain_empty_range(self, media_type: str, start: Fraction, end: Fraction) -> MediaError:
+        return MediaError(
+            f"{self._source.location}: there is no {media_type} {self._segment.describe()}: "
+            f"it lasts from {format_seconds(start)} to {format_seconds(end)}"
+        )
+
+    def _to_file_index(self, index: SupportsIndex) -> int:
+        if isinstance(index, bool) or "bool" in str(getattr(index, "dtype", "")):
+            raise TypeError("expected frame indices, got booleans; convert a mask with np.flatnonzero")
+        number = operator.index(index)
+        if not -self.num_frames <= number < self.num_frames:
+            raise IndexError(f"no frame {number}: this video has {pluralize(self.num_frames, 'frame')}")
+        return self._indices[number]
+
+    def _find_frames_played_at(self, times: npt.NDArray[np.float64]) -> npt.NDArray[np.intp]:
+        """Return the index of the frame that is displayed at each time, allowing for rounding."""
+        starts = self.frame_seconds
+        start = min(float(self._segment.start), starts[0])
+        end = self.end_seconds
+        tolerances = _estimate_rounding_errors(times, self._locator.seconds)
+        for time, tolerance in zip(times, tolerances, strict=True):
+            if not start - tolerance <= time < end:
+                raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
+        displayed = np.searchsorted(starts, times, side="right") - 1
+        displayed = np.maximum(displayed, 0)  # the first frame may appear a little late
+        following = np.minimum(displayed + 1, len(starts) - 1)
+        tolerances = np.minimum(tolerances, MAX_TOLERANCE_FRAMES * (starts[following] - starts[displayed]))
+        return np.where(starts[following] - times <= tolerances, following, displayed)
+
+    def _read_with_fallback(self, find_indices: Callable[[], Iterable[SupportsIndex]]) -> RGB:
+        """Read frames. If the packet index proves wrong, renumber the frames and try once more."""
+        try:
+            return self._read_frames(find_indices())
+        except FrameMismatchError as mismatch:
+            self._renumber_frames(mismatch)
+        return self._read_frames(find_indices())
+
+    def _read_frames(self, indices: Iterable[SupportsIndex]) -> RGB:
         requested = [self._to_file_index(index) for index in indices]
         if not requested:
             return self.get_frames_at([0])[:0]  # an empty array with the right height and width
@@ -171,159 +296,37 @@ class VideoReader:
         assert frames is not None
         return frames
 
-    def get_frames_played_at(self, seconds: Iterable[SupportsFloat]) -> RGB:
-        """Decode the frames that are displayed at these times. See `get_frames_at`.
-
-        Raises:
-            IndexError: A time lies outside the video or its time range. The end itself is outside.
-        """
-        times = np.array([float(time) for time in seconds])
-        start = min(float(self._segment.start), self.frame_seconds[0])
-        end = self.end_seconds
-        for time in times:
-            if not start - FLOAT_ERROR_SECONDS <= time < end:
-                raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
-        following = np.searchsorted(self.frame_seconds, times + FLOAT_ERROR_SECONDS, side="right")
-        return self.get_frames_at(np.maximum(following - 1, 0))  # the first frame may appear a little late
-
-    def get_audio(self, sample_rate: int) -> npt.NDArray[np.float32]:
-        """Decode the audio of the video or its time range. Audio that starts late is preceded by silence.
-
-        Args:
-            sample_rate: The rate to resample to, in Hz.
-
-        Returns:
-            Mono samples, float32 (n,), with full scale at ±1.
-
-        Raises:
-            MediaError: There is no audio, it cannot be decoded, or it would exceed the memory limit.
-        """
-        self._check_open()
-        rate = operator.index(sample_rate)
-        if rate <= 0:
-            raise ValueError(f"sample_rate must be positive, got {rate}")
-        segment = self._segment
-        track = self._source.sound_track(self._options)
-        start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
-        self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * rate) * SAMPLE_BYTES)
-        resampler = MonoResampler(rate, Downmixer(track, self._channels, in_16_bits=False))
-        with self._open_samples(track) as chunks:
-            return _resample_range(chunks, resampler, segment)
-
-    @property
-    def _track(self) -> FrameTrack:
-        self._check_open()
-        return self._source.frame_track(self._options)
-
-    @cached_property
-    def _times(self) -> FrameTimes:
-        from .seeking.packet_index import get_exact_frame_times  # these import FFmpeg
-        from .video.video_track import VideoFileTrack
-
-        if isinstance(self._track, VideoFileTrack):
-            return get_exact_frame_times(self._track)
-        return self._source.read_frame_times(self._options)
-
-    @cached_property
-    def _indices(self) -> range:
-        """The frames of the file that lie in the time range."""
-        times = self._times
-        indices = FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
-        if not indices:
-            raise self._explain_empty_range("video", times.starts[0], times.end)
-        return indices
-
-    @cached_property
-    def _extent(self) -> tuple[Fraction, Fraction]:
+    def _decode_all(self) -> Generator[RGB, None, None]:
+        """Yield each frame of the time range. If the packet index proves wrong, renumber the frames and continue."""
+        indices = self._indices
+        times = self._locator.times
+        count = 0
         try:
-            indices = self._indices
-        except NotApplicableError:
-            audio = self._source.sound_track(self._options)
-            end = audio.start_seconds + audio.duration()
-            if self._segment.start >= end:
-                raise self._explain_empty_range("audio", audio.start_seconds, end) from None
-            return self._segment.overlap(audio.start_seconds, end)
-        return self._segment.overlap(self._times.start_of(indices.start), self._times.start_of(indices.stop))
-
-    def _explain_empty_range(self, media_type: str, start: Fraction, end: Fraction) -> MediaError:
-        return MediaError(
-            f"{self._source.location}: there is no {media_type} {self._segment.describe()}: "
-            f"it lasts from {format_seconds(start)} to {format_seconds(end)}"
-        )
-
-    def _to_file_index(self, index: SupportsIndex) -> int:
-        if isinstance(index, bool) or "bool" in str(getattr(index, "dtype", "")):
-            raise TypeError("expected frame indices, got booleans; convert a mask with np.flatnonzero")
-        number = operator.index(index)
-        if not -self.num_frames <= number < self.num_frames:
-            raise IndexError(f"no frame {number}: this video has {pluralize(self.num_frames, 'frame')}")
-        return self._indices[number]
+            with closing(self._decode(indices)) as decoded:
+                for rgb in decoded:
+                    yield rgb
+                    count += 1
+        except FrameMismatchError as mismatch:
+            if self._locator.times is times:  # otherwise, a call within the caller's loop has renumbered the frames
+                self._renumber_frames(mismatch)
+        else:
+            return
+        yield from self._decode(self._indices[count:])
 
     def _decode(self, wanted: Sequence[int]) -> Generator[RGB, None, None]:
-        """Yield the frames of the file with these ascending indices. Each is recognized by its presentation time."""
-        track, starts = self._track, self._times.starts
-        get_start = lru_cache(starts.__getitem__)
-
-        def is_wanted(start: Fraction, end: Fraction) -> bool:
-            position = bisect_left(wanted, start, key=get_start)
-            return position < len(wanted) and get_start(wanted[position]) < end
-
-        has_packet_times = self._times.keyframes is not None  # only the packet index provides keyframes
-        can_skip_frames = has_packet_times and len(wanted) < len(starts)
-        wants = is_wanted if can_skip_frames else None
-        with self._open_samples(track, wants) as samples:
-            frames = self._number_frames(samples)
-            covered = range(0)  # the indices that the current frame stands for
-            for index in wanted:
-                while index >= covered.stop:
-                    covered, frame = next(frames)
-                if index not in covered:
-                    raise self._explain_missing_frame(starts[index])
+        """Yield the frames of the file with these ascending indices."""
+        with closing(self._locator.decode(wanted, self._on_sample)) as frames:
+            for frame in frames:
                 yield frame.rgb if self._box is None else crop_rgb(frame.rgb, self._box)
 
-    @contextmanager
-    def _open_samples(self, track: Track, wants: FramePredicate | None = None) -> Iterator[Iterator[Any]]:
-        """Start a pass over a track. It ends with the block, even if a traceback keeps its generator alive."""
-        samples = self._source.samples([track], wants)
-
-        def iter_checked() -> Iterator[Any]:
-            for _, sample in samples:
-                if isinstance(sample, MediaError):
-                    raise sample
-                self._on_sample(track, sample)
-                yield sample
-
-        try:
-            yield iter_checked()
-        finally:
-            if isinstance(samples, Generator):
-                samples.close()
-
-    def _number_frames(self, frames: Iterable[Frame]) -> Iterator[tuple[range, Frame]]:
-        """Yield each frame with the indices that it stands for. Reading past the last frame raises MediaError."""
-        times = self._times
-        index = 0
-        for frame in frames:
-            if times.start_of(index) != frame.seconds:  # frames were skipped
-                index = bisect_left(times.starts, frame.seconds, lo=index)
-            if times.start_of(index) != frame.seconds:
-                raise self._explain_missing_frame(frame.seconds)
-            stop = index + 1
-            if self._options.damaged == "drop":  # a frame also replaces the damaged frames after it
-                stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
-            yield range(index, stop), frame
-            index = stop
-        raise self._explain_missing_frame(times.start_of(index))
-
-    def _explain_missing_frame(self, seconds: Fraction) -> MediaError:
-        return MediaError(
-            f"{self._source.location}: the decoded frames do not match the packets at {format_seconds(seconds)}",
-            hints=["is the file damaged?"],
-        )
+    def _renumber_frames(self, mismatch: FrameMismatchError) -> None:
+        self._locator.fall_back_to_sequential(mismatch)
+        for cached in ("fps", "_extent"):
+            self.__dict__.pop(cached, None)
 
     def _count_declared_frame_bytes(self) -> int:
         """Return the size of an RGB frame according to the header. For images and cropped frames, return 0."""
-        stream = getattr(self._track, "stream", None)
+        stream = getattr(self._source.frame_track(self._options), "stream", None)
         if stream is None or self._options.container_crop or self._box is not None:
             return 0
         return int(3 * stream.codec_context.width * stream.codec_context.height)
@@ -336,38 +339,28 @@ class VideoReader:
                 hints=[either("read less at a time", Hint("raise {memory_limit}"))],
             )
 
-    def _check_open(self) -> None:
-        if self._is_closed:
-            raise ValueError("the video is closed; use it within its `with` block, or within `read`")
+    def _check_audio_memory(self, track: AudioFileTrack, bytes_per_second: int) -> None:
+        segment = self._segment
+        if segment.end is not None and (segment.end - segment.start) * bytes_per_second <= self._max_bytes:
+            return  # measuring the track's duration could mean decoding all of it
+        start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
+        self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * bytes_per_second))
 
     def _end_iteration(self) -> None:
-        if self._iteration is not None:
+        if self._iteration is not None and self._iteration_pid == os.getpid():
             self._iteration.close()
-            self._iteration = None
+        self._iteration = None
 
 
-def _resample_range(
-    chunks: Iterator[AudioChunk], resampler: MonoResampler, segment: Segment
-) -> npt.NDArray[np.float32]:
-    """Return a segment's samples. They are cut after resampling, so that they equal the samples of the full track."""
-    first = next(chunks)
-    rate = resampler.rate
-    delay = first.seconds if first.seconds >= MIN_AUDIO_GAP_SECONDS else 0  # a late start is filled with silence
-    origin = first.seconds - delay  # the time of sample 0
-
-    def iter_blocks() -> Iterator[npt.NDArray[np.float32]]:
-        yield np.zeros(round(delay * rate), np.float32)
-        yield resampler.push(first)
-        yield from map(resampler.push, chunks)
-        yield resampler.finish()
-
-    parts = [np.empty(0, np.float32)]
-    count = 0
-    for block in iter_blocks():
-        within = segment.select_ticks(range(count, count + len(block)), rate, origin)
-        if within:
-            parts.append(block[within.start - count : within.stop - count])
-        count += len(block)
-        if segment.ends_by(origin + Fraction(count, rate)):
-            break
-    return np.concatenate(parts)
+def _estimate_rounding_errors(
+    times: npt.NDArray[np.float64], frame_starts: npt.NDArray[np.float64]
+) -> npt.NDArray[np.float64]:
+    """Return by how many seconds each time may precede the start of the frame that it was computed from."""
+    errors = np.full(len(times), FLOAT_ERROR_SECONDS)
+    # Judge by the value instead of the dtype, which `tolist` and `item` lose.
+    is_float32 = np.isfinite(times) & (times.astype(np.float32) == times)
+    errors[is_float32] += np.finfo(np.float32).eps * np.abs(times[is_float32])
+    durations = np.diff(frame_starts)
+    if len(durations) and np.ptp(durations) > FLOAT_ERROR_SECONDS:  # evenly spaced timestamps were not rounded
+        errors += CONTAINER_ROUNDING_SECONDS
+    return errors

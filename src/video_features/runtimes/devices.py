@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import importlib.util
 import logging
 import os
@@ -14,10 +13,9 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal
-from weakref import WeakSet
 
 from .._utils.logs import log_and_ignore
-from .._utils.process import available_cpus, on_fork
+from .._utils.process import available_cpus, leak_after_fork, on_fork
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, iter_causes, one_line_message, pluralize
 from ..messages import Hint, Message, either, to_message
@@ -252,25 +250,18 @@ def has_openvino() -> bool:
 
 
 _openvino_pid: int | None = None  # the process that started OpenVINO's threads
-_openvino_runtimes: WeakSet[object] = WeakSet()
 
 
 def mark_openvino_used(runtime: object) -> None:
     """Remember that this process has started OpenVINO's threads, which a forked process will lack."""
     global _openvino_pid
     _openvino_pid = os.getpid()
-    _openvino_runtimes.add(runtime)
+    leak_after_fork(runtime)
 
 
 def is_openvino_inherited() -> bool:
     """Whether the parent used OpenVINO before the fork. OpenVINO would then wait forever for the parent's threads."""
     return _openvino_pid not in (None, os.getpid())
-
-
-def _leak_openvino_runtimes() -> None:
-    """Never free the parent's compiled models, not even at exit: their destructors wait for the parent's threads."""
-    for runtime in _openvino_runtimes:
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(runtime))
 
 
 _is_compiler_inherited = False
@@ -286,7 +277,6 @@ def _note_inherited_compiler() -> None:
     _is_compiler_inherited = "torch._inductor.compile_fx" in sys.modules
 
 
-on_fork(in_child=_leak_openvino_runtimes)
 on_fork(in_child=_note_inherited_compiler)
 
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 from av.audio.frame import AudioFrame
-from av.audio.resampler import AudioResampler
 
 from ...errors import MediaError
 from ..containers.container import Container, iter_packets
@@ -19,6 +18,7 @@ from ..containers.file_track import FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
 from ..timeline.timestamps import AudioAligner
+from .format_converter import AudioFormatConverter
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -66,7 +66,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
             with container.open_binary() as file:
                 header = WavHeader.read(file)
             self._wav_end = None if header is None else header.seconds
-        self._resampler: tuple[object, AudioResampler] | None = None  # (input format, resampler)
+        self._converter: tuple[object, AudioFormatConverter] | None = None  # (input format, converter)
         self._pending: list[npt.NDArray[Any]] = []  # the samples of the next chunk
         self._pending_format: tuple[int, str] = 0, ""  # (sample rate, channel layout)
         self._peak = 0.0  # 1 is full scale
@@ -250,11 +250,13 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     def _to_packed(self, decoded: AudioFrame) -> list[AudioFrame]:
         """Convert a frame to interleaved int16, int32 or float32 samples."""
+        packed_format = PACKED_SAMPLE_FORMATS.get(decoded.format.name, "flt")
+        if decoded.format.name == packed_format:
+            return [decoded]
         input_format = (decoded.format.name, decoded.layout.name, decoded.sample_rate)
-        if self._resampler is None or self._resampler[0] != input_format:  # broadcasts can change it mid-stream
-            packed_format = PACKED_SAMPLE_FORMATS.get(decoded.format.name, "flt")
-            self._resampler = input_format, AudioResampler(format=packed_format)
-        return self._resampler[1].resample(decoded)
+        if self._converter is None or self._converter[0] != input_format:  # broadcasts can change it mid-stream
+            self._converter = input_format, AudioFormatConverter(decoded, packed_format)
+        return self._converter[1].convert(decoded)
 
     def _flush(self) -> Iterator[AudioChunk]:
         """Yield the pending samples as one chunk."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import soxr
 
 from ..source import AudioChunk
@@ -20,13 +21,12 @@ class MonoResampler:
         self._last: AudioChunk | None = None  # cached, because several samplers push the same chunk
         self._samples = np.empty(0, np.float32)
         self._is_finished = False
-        self._source_rate: int | None = None  # Hz
-        self._stream: Any = None  # soxr.ResampleStream; None if the source already has the rate
+        self._resampler = StreamResampler(rate)
 
     def push(self, chunk: AudioChunk) -> MonoSamples:
         """Add a chunk and return the samples that become available, float32 (n,) with full scale at ±1."""
         if chunk is not self._last:
-            self._samples = self._resample(chunk)
+            self._samples = _join(self._resampler.push(self.mixer.mix(chunk), chunk.rate))
             self._last = chunk
         return self._samples
 
@@ -34,21 +34,39 @@ class MonoResampler:
         """Return the samples that remain after the last chunk."""
         if not self._is_finished:
             self.mixer.finish()
-            self._samples = self._flush()
+            self._samples = _join(self._resampler.flush())
             self._is_finished = True
         return self._samples
 
-    def _resample(self, chunk: AudioChunk) -> MonoSamples:
-        mono = self.mixer.mix(chunk)
-        tail = np.empty(0, np.float32)
-        if chunk.rate != self._source_rate:  # broadcasts can change the rate mid-stream
-            tail = self._flush()
-            self._source_rate = chunk.rate
-            is_same_rate = chunk.rate == self.rate
-            self._stream = None if is_same_rate else soxr.ResampleStream(chunk.rate, self.rate, 1, dtype="float32")
-        samples = mono if self._stream is None else self._stream.resample_chunk(mono)
-        return np.concatenate([tail, samples]) if len(tail) else samples
 
-    def _flush(self) -> MonoSamples:
-        empty = np.empty(0, np.float32)
-        return empty if self._stream is None else self._stream.resample_chunk(empty, last=True)
+class StreamResampler:
+    """Resamples consecutive blocks of samples, (n,) or (n, channels), to `rate` Hz."""
+
+    def __init__(self, rate: int) -> None:
+        self.rate = rate
+        self._source_rate: int | None = None  # Hz
+        self._channel_shape: tuple[int, ...] = ()
+        self._stream: Any = None  # soxr.ResampleStream; None if the source already has the rate
+
+    def push(self, samples: npt.NDArray[np.float32], source_rate: int) -> list[npt.NDArray[np.float32]]:
+        """Add a block, and return the blocks that become available."""
+        blocks = []
+        if (source_rate, samples.shape[1:]) != (self._source_rate, self._channel_shape):  # as in broadcasts
+            blocks = self.flush()
+            self._source_rate = source_rate
+            self._channel_shape = samples.shape[1:]
+            channels = 1 if samples.ndim == 1 else samples.shape[1]
+            is_same_rate = source_rate == self.rate
+            self._stream = None if is_same_rate else soxr.ResampleStream(source_rate, self.rate, channels, "float32")
+        blocks.append(samples if self._stream is None else self._stream.resample_chunk(samples))
+        return blocks
+
+    def flush(self) -> list[npt.NDArray[np.float32]]:
+        """Return the block that remains after the last `push`, if there is one."""
+        if self._stream is None:
+            return []
+        return [self._stream.resample_chunk(np.empty((0, *self._channel_shape), np.float32), last=True)]
+
+
+def _join(blocks: list[MonoSamples]) -> MonoSamples:
+    return blocks[0] if len(blocks) == 1 else np.concatenate([np.empty(0, np.float32), *blocks])

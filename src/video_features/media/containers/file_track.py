@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 import av.error
 
 from ..._utils.logs import log_and_ignore
+from ..._utils.process import leak_after_fork
 from ...errors import MediaError
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
@@ -62,6 +63,7 @@ class FileTrack(Generic[S]):
             raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
         if not stream.codec_context.is_open:  # another track may have decoded the stream
             stream.thread_type = "SLICE" if container.is_live else "AUTO"  # each frame thread delays by a frame
+        leak_after_fork(self)  # the decoder has threads
         self.container = container
         self.stream = stream
         self.options = options

@@ -14,7 +14,7 @@ from av.sidedata.sidedata import Type
 from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
-from ..._utils.process import get_architecture
+from ..._utils.process import get_architecture, leak_after_fork
 from ...errors import MediaError
 from ...messages import Message
 from ..checks.dolby_vision import warn_about_dolby_vision
@@ -51,6 +51,7 @@ class FrameConverter:
         # reformatters would hang a forked process, which frees the other threads' objects and then waits for FFmpeg
         # workers that it does not have.
         self._reformatters: deque[VideoReformatter] = deque()
+        leak_after_fork(self._reformatters)
         self._display: tuple[int, Orientation] | None = None  # (rotation, orientation) of the latest frame
         self._alpha_frame: VideoFrame | None = None  # of an AVIF or HEIC image
         self.needs_alpha_decoder = False  # True if `background` requires `create_webm_alpha_decoder`
@@ -282,6 +283,7 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
 def _strip_unknown_side_data(decoded: VideoFrame) -> VideoFrame:
     """Remove side data of unknown types, whose presence keeps PyAV from reading any side data."""
     graph = Graph()
+    graph.threads = 1  # worker threads would not survive a fork
     source = graph.add_buffer(width=decoded.width, height=decoded.height, format=decoded.format, time_base=Fraction(1))
     unknown_types = set(range(SIDE_DATA_TYPES)) - {known.value for known in Type}
     filters = [graph.add("sidedata", f"mode=delete:type={number}") for number in unknown_types]

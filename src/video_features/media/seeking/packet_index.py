@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import sys
 from array import array
 from bisect import bisect_left
-from collections.abc import MutableSequence, Sequence
+from collections.abc import Iterable, MutableSequence, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, NamedTuple, overload
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -22,6 +23,7 @@ from ...errors import MediaError
 from ..containers.container import FFMPEG_ERRORS, MP4, iter_packets
 from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..parsers.h264 import NalParser
+from ..source import Frame
 from ..timeline.timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
@@ -39,7 +41,15 @@ MAX_PLACEHOLDER_BYTES = 8  # an MPEG-4 packet this small has no frame of its own
 
 # The result of `get_packet_index`, for as long as its track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
-_exact_times: WeakKeyDictionary[VideoFileTrack, FrameTimes] = WeakKeyDictionary()
+# The results of `_decode_frame_times`, by its argument `until`.
+_decoded_times: WeakKeyDictionary[VideoFileTrack, dict[Fraction | None, ReadableFrames]] = WeakKeyDictionary()
+
+
+class ReadableFrames(NamedTuple):
+    """The times of a video's frames, up to the error that ends decoding, if there is one."""
+
+    times: FrameTimes
+    error: MediaError | None = None
 
 
 def _new_integers() -> MutableSequence[int]:
@@ -132,18 +142,33 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
     concatenated transport streams continue past the end that FFmpeg finds.
     """
     packets = _get_index_of_frames(track)
-    return _decode_frame_times(track) if packets is None else packets.frame_times(track)
+    if packets is not None:
+        return packets.frame_times(track)
+    times, error = _decode_frame_times(track)
+    if error is not None:
+        raise error
+    return times
 
 
-def get_exact_frame_times(track: VideoFileTrack) -> FrameTimes:
-    """Like `read_frame_times`, but cached. If the file may be cut off at either end, the times come from decoding."""
-    if track not in _exact_times:
-        packets = _get_index_of_frames(track)
-        if packets is not None and _has_intact_ends(track, packets):
-            _exact_times[track] = packets.frame_times(track)
-        else:
-            _exact_times[track] = _decode_frame_times(track)
-    return _exact_times[track]
+def get_exact_frame_times(
+    track: VideoFileTrack, until: Fraction | None = None, *, trusts_packets: bool = True
+) -> ReadableFrames:
+    """Like `read_frame_times`, but cached. If some packets may yield no frame, the times come from decoding.
+
+    Args:
+        until: Frames after this time are not needed, and may be missing from the result.
+        trusts_packets: If False, the times always come from decoding.
+    """
+    packets = _get_index_of_frames(track) if trusts_packets else None
+    if packets is not None and _has_intact_ends(track, packets):
+        has_placeholders = track.codec == "mpeg4" and packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES
+        if not has_placeholders:
+            return ReadableFrames(packets.frame_times(track))
+    cached = _decoded_times.setdefault(track, {})
+    if until not in cached:
+        times, error = _decode_frame_times(track, until)
+        cached[until] = ReadableFrames(times, copy.copy(error))  # without the traceback, which refers to the track
+    return cached[until]
 
 
 def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
@@ -188,17 +213,26 @@ def _has_intact_ends(track: VideoFileTrack, packets: PacketIndex) -> bool:
     return starts_with_keyframe and packets.file_end + MAX_LOST_SECONDS >= (track.end_seconds or 0)
 
 
-def _decode_frame_times(track: VideoFileTrack) -> FrameTimes:
-    starts = []
-    end = Fraction(0)
+def _decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) -> ReadableFrames:
     with track.reopen() as reopened:
-        for sample in decode_track(reopened):
-            if isinstance(sample, MediaError):
-                raise sample
-            starts.append(sample.seconds)
-            end = sample.end_seconds
-    track.fps = reopened.fps  # corrected during decoding
-    return FrameTimes(starts, end)
+        readable = collect_frame_times(decode_track(reopened), until)
+    if until is None:
+        track.fps = reopened.fps  # corrected during decoding
+    return readable
+
+
+def collect_frame_times(samples: Iterable[Frame | MediaError], until: Fraction | None) -> ReadableFrames:
+    """Read a decoding pass up to its end, its error, or the first frame that starts at `until` seconds or later."""
+    starts: list[Fraction] = []
+    end = Fraction(0)
+    for sample in samples:
+        if isinstance(sample, MediaError):
+            return ReadableFrames(FrameTimes(starts, end), sample)
+        starts.append(sample.seconds)
+        end = sample.end_seconds
+        if until is not None and sample.seconds >= until:
+            break
+    return ReadableFrames(FrameTimes(starts, end))
 
 
 def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:

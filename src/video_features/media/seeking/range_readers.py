@@ -13,12 +13,12 @@ from typing import Any
 import av
 import numpy as np
 import numpy.typing as npt
-from av.audio.resampler import AudioResampler
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import is_custom
+from ..audio.format_converter import AudioFormatConverter
 from ..containers.container import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..encoding.audio_encoder import to_audio_frame
@@ -26,13 +26,12 @@ from ..open_source import open_source
 from ..source import PLAYBACK_READ_OPTIONS, RGB, AudioChunk, Frame, FrameTrack, MediaSource, iter_samples
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
-from .seek import SEEKABLE_FORMATS, decode_from
+from .seek import SEEKABLE_AUDIO_FORMATS, decode_from
 
 log = logging.getLogger(__name__)
 
 Waveform = npt.NDArray[np.float32]  # (n, channels)
 
-SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}
 PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec depends on earlier ones
 MIN_SEEK_SECONDS = 10  # a shorter distance is decoded instead
 HISTORY_SECONDS = 5  # kept before the latest request, for ranges that overlap
@@ -183,9 +182,9 @@ class AudioReader:
         channels = chunk.waveform.shape[1]
         if (chunk.rate, channels) == (self.rate, self.track.channels):
             return chunk.waveform
-        resampler = AudioResampler("flt", self._layout, self.rate)
         frame = to_audio_frame(chunk.waveform, chunk.rate, _name_layout(chunk.layout, channels))
-        parts = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]
+        converter = AudioFormatConverter(frame, "flt", self._layout, self.rate)
+        parts = [part.to_ndarray() for part in (*converter.convert(frame), *converter.convert(None))]
         return np.concatenate([np.zeros((1, 0)), *parts], axis=1, dtype=np.float32).reshape(-1, self.track.channels)
 
 

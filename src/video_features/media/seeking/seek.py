@@ -32,6 +32,7 @@ log = logging.getLogger(__name__)
 FramesOrError = Generator[Frame | MediaError, None, None]  # an error is the last item
 
 SEEKABLE_FORMATS = {MP4, MATROSKA}  # these have a keyframe index and preserve the encoder's timestamps
+SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}
 # Decoders of these codecs need nothing from before a keyframe.
 DELIVERY_CODECS = {"av1", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "vp8", "vp9"}
 SEEKABLE_CODECS = DELIVERY_CODECS | {"dnxhd", "ffv1", "mjpeg", "prores"}

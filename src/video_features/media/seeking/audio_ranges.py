@@ -1,0 +1,267 @@
+"""Decodes and resamples a time range of an audio track, without decoding the audio before it.
+
+    packets    h h h . . . . . . . . . . . . . . p p p r r r r r r . . . .
+               the head, which shows             pre-roll, and the range
+               where samples and frames start
+
+The samples lie at the same times as in a full decode, unless the skipped packets have gaps or overlaps. A full decode
+ignores gaps and overlaps up to `MIN_AUDIO_GAP_SECONDS`, whereas a seek follows the timestamps.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from fractions import Fraction
+from itertools import chain, islice, pairwise
+from typing import TYPE_CHECKING, Any
+
+import av
+import numpy as np
+import numpy.typing as npt
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
+from ..audio.audio_track import FORMATS_WITHOUT_TIMESTAMPS, AudioFileTrack
+from ..audio.downmix import Downmixer
+from ..audio.resampling import StreamResampler
+from ..containers.container import FFMPEG_ERRORS, iter_packets
+from ..containers.file_track import decode_track
+from ..source import AudioChunk
+from ..timeline.segments import Segment
+from ..timeline.timestamps import MIN_AUDIO_GAP_SECONDS
+from .seek import SEEKABLE_AUDIO_FORMATS
+
+if TYPE_CHECKING:
+    from av.packet import Packet
+
+log = logging.getLogger(__name__)
+
+Samples = npt.NDArray[np.float32]  # (n,) if mono, else (n, channels)
+
+MIN_SEEK_SECONDS = 2  # less audio before a range is decoded instead
+PREROLL_SECONDS = Fraction(1, 2)  # decoders and the resampler need earlier samples to settle
+HEAD_PACKETS = 8
+# The prefixes of the codecs whose decoders settle within the pre-roll.
+SEEKABLE_CODECS = ("aac", "ac3", "alac", "dts", "eac3", "flac", "mp2", "mp3", "opus", "pcm_", "vorbis")
+# For formats without timestamps, the bits of a packet's first three bytes that hold the sync word and the sample rate.
+RATE_MASKS = {"aac": 0xFFF63C, "mp3": 0xFFFE0C}
+VORBIS_FRAME_STEP = 64  # Vorbis frames differ in length, but are multiples of this many samples
+
+
+@dataclass(frozen=True)
+class _AudioPass:
+    """A decoding pass that has yielded its first chunk."""
+
+    first: AudioChunk
+    rest: Iterator[AudioChunk | MediaError]
+    origin: Fraction  # the time of the track's first sample
+    skipped: int  # how many samples of the track precede `first`
+
+    def iter_chunks(self, on_chunk: Callable[[AudioChunk], object]) -> Iterator[AudioChunk]:
+        for chunk in chain([self.first], self.rest):
+            if isinstance(chunk, MediaError):
+                raise chunk
+            on_chunk(chunk)
+            yield chunk
+
+
+@dataclass(frozen=True)
+class _FrameGrid:
+    """Where a track's frames start. Restores the exact sample from a rounded timestamp, such as Matroska's."""
+
+    origin: Fraction  # the time of the track's first sample
+    rate: int  # Hz
+    first_frame_samples: int  # the first frame may be shortened by the encoder delay
+    frame_samples: int
+    tick_seconds: Fraction
+
+    def find_sample(self, seconds: Fraction) -> int:
+        """Return the index of the first sample of the frame with this timestamp."""
+        estimate = (seconds - self.origin) * self.rate
+        frames = round((estimate - self.first_frame_samples) / self.frame_samples)
+        on_grid = self.first_frame_samples + frames * self.frame_samples
+        # The timestamp, the origin and the encoder delay may each be off by half a tick.
+        is_rounding_error = abs(on_grid - estimate) <= 1.5 * self.tick_seconds * self.rate
+        return on_grid if is_rounding_error else round(estimate)
+
+
+def read_audio_range(
+    track: AudioFileTrack,
+    segment: Segment,
+    rate: int,
+    mixer: Downmixer | None,
+    on_chunk: Callable[[AudioChunk], object],
+) -> Samples:
+    """Return a segment's samples at `rate` Hz. Audio that starts after the segment does is preceded by silence.
+
+    Args:
+        mixer: Mixes the channels to mono. If None, they are kept.
+        on_chunk: Called with each decoded chunk.
+
+    Raises:
+        MediaError: The segment cannot be decoded.
+    """
+    with _open_pass(track, segment.start) as audio:
+        source_rate = audio.first.rate
+        # Start the resampler where an input and an output sample coincide, so that it has the phase of a full decode.
+        lead_in = audio.skipped % (source_rate // math.gcd(source_rate, rate))
+        position = (audio.skipped - lead_in) * rate // source_rate  # in output samples, from the track's first sample
+        first = math.ceil((segment.start - audio.origin) * rate)
+        stop = sys.maxsize if segment.end is None else math.ceil((segment.end - audio.origin) * rate)
+        parts: list[Samples] = []
+        for block in _resample(audio.iter_chunks(on_chunk), rate, mixer, lead_in):
+            part = block[max(0, first - position) : max(0, stop - position)]
+            if len(part):
+                parts.append(part)
+            position += len(block)
+            if position >= stop:
+                break
+    if mixer is not None:
+        mixer.finish()
+    if len({part.shape[1:] for part in parts}) > 1:
+        raise MediaError(
+            f"{track.container.location}: the number of audio channels changes",
+            hints=["read the audio as mono, or read a shorter time range"],
+        )
+    channel_shape = parts[0].shape[1:] if parts else block.shape[1:]
+    silent_samples = len(range(first, min(0, stop)))
+    return np.concatenate([np.zeros((silent_samples, *channel_shape), np.float32), *parts])
+
+
+def _resample(chunks: Iterator[AudioChunk], rate: int, mixer: Downmixer | None, lead_in: int) -> Iterator[Samples]:
+    """Yield the chunks at `rate` Hz, after `lead_in` input samples of silence."""
+    resampler = StreamResampler(rate)
+    for index, chunk in enumerate(chunks):
+        samples = chunk.waveform if mixer is None else mixer.mix(chunk)
+        if index == 0:
+            samples = np.concatenate([np.zeros((lead_in, *samples.shape[1:]), np.float32), samples])
+        yield from resampler.push(samples, chunk.rate)
+    yield from resampler.flush()
+
+
+@contextmanager
+def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]:
+    """Start decoding shortly before `seconds` or, if that would be inexact, at the start of the track."""
+    seconds = min(seconds, track.end_seconds or seconds)
+    if seconds - track.start_seconds >= MIN_SEEK_SECONDS and _can_skip_packets(track):
+        with track.reopen() as reopened:
+            audio = None
+            with log_and_ignore(FFMPEG_ERRORS, log, "Decoding the audio from its start"):
+                audio = _start_before(reopened, seconds)
+            if audio is not None:
+                yield audio
+                reopened.cancel()  # reports gaps and peaks
+                return
+    with track.reopen() as reopened:
+        chunks = decode_track(reopened)
+        first = next(chunks)
+        if isinstance(first, MediaError):
+            raise first
+        yield _AudioPass(first, chunks, origin=first.seconds, skipped=0)
+        reopened.cancel()
+
+
+def _can_skip_packets(track: AudioFileTrack) -> bool:
+    file_format = track.container.format
+    if file_format in FORMATS_WITHOUT_TIMESTAMPS and file_format not in RATE_MASKS:
+        return False
+    return bool(track.stream.codec_context.codec.canonical_name.startswith(SEEKABLE_CODECS))
+
+
+def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None:
+    """Advance an unread track to the pre-roll before `seconds`. Returns None if its position there is uncertain."""
+    container = track.container
+    head = _read_head(track)
+    grid = _measure_frame_grid(track, head)
+    if grid is None:
+        return None
+    target = seconds - PREROLL_SECONDS - Fraction(grid.frame_samples, grid.rate)
+    target_ticks = container.start_ticks(track.stream) + math.floor(target / grid.tick_seconds)
+    if container.format in SEEKABLE_AUDIO_FORMATS:
+        # Seek in the default stream, because Matroska indexes only the video. Its keyframe may be much earlier.
+        container.handle.seek(int((target + container.clock_start) * av.time_base))
+        for packet in iter_packets(container.handle, track.stream):
+            if packet.pts is None or packet.pts + (packet.duration or 0) >= target_ticks:
+                break
+    elif not _skip_gapless_packets(track, head[-1], target_ticks):
+        return None
+    is_ogg_vorbis = container.format == "ogg" and track.decoder.codec.canonical_name == "vorbis"
+    chunks = _decode_ogg_vorbis(track) if is_ogg_vorbis else decode_track(track)
+    first = next(chunks)
+    if isinstance(first, MediaError) or first.rate != grid.rate or first.seconds > seconds - PREROLL_SECONDS / 2:
+        return None
+    return _AudioPass(first, chunks, grid.origin, skipped=grid.find_sample(first.seconds))
+
+
+def _read_head(track: AudioFileTrack) -> list[Packet[Any]]:
+    """Return any packets that an edit list hides at the start of a track, and the first few audible packets."""
+    packets = iter_packets(track.container.handle, track.stream)
+    head = []
+    for packet in packets:
+        head.append(packet)
+        if not packet.is_discard:
+            break
+    return [*head, *islice(packets, HEAD_PACKETS)]
+
+
+def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _FrameGrid | None:
+    """Decode a track's first packets, and reset its decoder. Returns None if they yield too few timed frames."""
+    frames = [frame for packet in head for frame in track.decoder.decode(packet)]
+    track.decoder.flush_buffers()
+    if len(frames) < 2 or frames[0].pts is None:
+        return None
+    frame_samples = math.gcd(*(frame.samples for frame in frames[1:]))
+    if track.decoder.codec.canonical_name == "vorbis":
+        frame_samples = math.gcd(frame_samples, VORBIS_FRAME_STEP)
+    return _FrameGrid(
+        origin=track.container.to_seconds(track.stream, frames[0].pts),
+        rate=frames[0].sample_rate,
+        first_frame_samples=frames[0].samples,
+        frame_samples=frame_samples,
+        tick_seconds=Fraction(track.stream.time_base),
+    )
+
+
+def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Any], target_ticks: int) -> bool:
+    """Read the packets after `previous` up to a timestamp, without decoding them.
+
+    This is for formats whose files can be concatenated, so that a timestamp alone proves nothing. Returns False if the
+    clock jumps, or if the sample rate changes in a format without timestamps.
+    """
+    tolerance_ticks = math.floor(MIN_AUDIO_GAP_SECONDS / track.stream.time_base)
+    mask = RATE_MASKS.get(track.container.format, 0)
+    rate_bits = _read_header_bits(previous, mask)
+    end_ticks = (previous.pts or 0) + (previous.duration or 0)
+    for packet in iter_packets(track.container.handle, track.stream):
+        if packet.pts is None or abs(packet.pts - end_ticks) > tolerance_ticks:
+            return False
+        if packet.has_sidedata("new_extradata"):  # the decoder would miss its new parameters
+            return False
+        if mask and _read_header_bits(packet, mask) != rate_bits:
+            return False
+        end_ticks = packet.pts + (packet.duration or 0)
+        if end_ticks >= target_ticks:
+            return True
+    return False
+
+
+def _decode_ogg_vorbis(track: AudioFileTrack) -> Iterator[AudioChunk | MediaError]:
+    """Decode from the next packet that starts where the previous packet ends.
+
+    Only such a packet has an exact timestamp: FFmpeg times a short block after a long block several milliseconds late.
+    """
+    for previous, packet in pairwise(iter_packets(track.container.handle, track.stream)):
+        if packet.pts == (previous.pts or 0) + (previous.duration or 0):
+            track.decoder.decode(previous)  # each frame is the overlap of two packets
+            yield from track.decode(packet)
+            break
+    yield from decode_track(track)
+
+
+def _read_header_bits(packet: Packet[Any], mask: int) -> int:
+    return int.from_bytes(bytes(packet)[:3], "big") & mask

@@ -1,0 +1,212 @@
+"""`FrameLocator`: numbers the frames of a time range, and decodes them by number.
+
+The numbers come from the packet index where there is one. Each decoded frame is checked against the index, because
+after a lost packet, other packets may yield no frame:
+
+    packets    K . . . . .   . . . . . K . .      a keyframe is lost
+    frames     0 1 2 3 4 5           6 7 8 9
+
+If the index is wrong, the locator decodes the video in order, as extraction does.
+"""
+
+from __future__ import annotations
+
+import copy
+import logging
+from bisect import bisect_left
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
+from fractions import Fraction
+from functools import lru_cache
+from typing import Any
+
+import numpy as np
+
+from ...errors import MediaError, pluralize
+from ..source import Frame, FramePredicate, FrameTrack, ReadOptions, Track
+from ..sources.source_handle import SourceHandle
+from ..timeline.frame_ranges import FrameRange
+from ..timeline.segments import Segment, format_seconds
+from ..video.video_track import VideoFileTrack
+from .packet_index import ReadableFrames, collect_frame_times, get_exact_frame_times
+
+log = logging.getLogger(__name__)
+
+MIN_HOLE_RATIO = 1.5  # a frame that lasts this many times the median duration may precede a lost packet
+MAX_CHECKED_HOLES = 8  # more holes in the timestamps suggest a variable frame rate, and take too long to check
+FRAMES_CHECKED_PER_HOLE = 4
+
+
+class FrameMismatchError(MediaError):
+    """The decoded frames are not the frames that were counted."""
+
+
+class FrameLocator:
+    """The frames of a source that lie in a segment. Raises MediaError if they cannot be counted.
+
+    Attributes:
+        times: The times of the file's frames, at least up to the end of the segment.
+        seconds: The starts in `times` as an array, float64.
+        indices: The indices in `times` of the frames that lie in the segment.
+    """
+
+    def __init__(self, handle: SourceHandle, options: ReadOptions, segment: Segment) -> None:
+        self._handle = handle
+        self._options = options
+        self._segment = segment
+        self._is_sequential = False
+        self._count_frames()
+        if self._has_packet_times and self._has_lost_frames():
+            self._is_sequential = True
+            self._count_frames()
+
+    def measure_fps(self) -> Fraction:
+        """Return the average frame rate of the file, even if its header is wrong."""
+        track = self._track
+        if isinstance(track, VideoFileTrack):
+            get_exact_frame_times(track, trusts_packets=not self._is_sequential)  # corrects `track.fps`
+        return track.fps
+
+    def fall_back_to_sequential(self, mismatch: FrameMismatchError) -> None:
+        """Count the frames again by decoding them, and stop seeking. Raises `mismatch` if that was already done."""
+        if self._is_sequential:
+            raise mismatch
+        expected = len(self.indices)
+        self._is_sequential = True
+        self._count_frames()
+        if len(self.indices) != expected:
+            self._handle.get().warnings.add(
+                f"decoding yields {pluralize(len(self.indices), 'frame')} instead of {expected}, "
+                "so num_frames and the indices of the frames have changed"
+            )
+
+    def decode(
+        self, wanted: Sequence[int], on_sample: Callable[[Track, Any], object] | None = None
+    ) -> Generator[Frame, None, None]:
+        """Yield the frames of the file with these ascending indices. Each is recognized by its presentation time.
+
+        Raises:
+            FrameMismatchError: A frame is missing, or was not counted.
+            MediaError: Decoding has failed.
+        """
+        wants_all = len(wanted) == len(self.times.starts)
+        wants = self._create_predicate(wanted) if self._has_packet_times and not wants_all else None
+        with closing(self._iter_samples(wants, on_sample)) as samples:
+            numbered = self._number_frames(samples)
+            covered = range(0)  # the indices that the current frame stands for
+            for index in wanted:
+                while index >= covered.stop:
+                    try:
+                        covered, frame = next(numbered)
+                    except StopIteration:
+                        break
+                if index not in covered:
+                    raise self._explain_mismatch(self.times.starts[index])
+                yield frame
+            if wants_all and self._segment.end is None:
+                next(numbered, None)  # the end of the pass reports truncation and a wrong header
+
+    @property
+    def _track(self) -> FrameTrack:
+        return self._handle.get().frame_track(self._options)
+
+    @property
+    def _has_packet_times(self) -> bool:
+        return self.times.keyframes is not None  # only the packet index provides keyframes
+
+    def _count_frames(self) -> None:
+        times, error = self._read_frame_times()
+        if error is not None and not self._segment.ends_by(times.end):
+            raise copy.copy(error)  # a traceback on a cached error would keep the track alive
+        self.times = times
+        self.seconds = np.asarray(times.starts, np.float64)
+        self.indices = FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
+
+    def _read_frame_times(self) -> ReadableFrames:
+        source, track = self._handle.get(), self._track
+        if not isinstance(track, VideoFileTrack):
+            return ReadableFrames(source.read_frame_times(self._options))
+        if self._is_sequential:  # use the same pass as `decode`, because its handling of damage can change the count
+            with closing(self._iter_samples()) as samples:
+                return collect_frame_times(samples, self._segment.end)
+        # The source's segment contains the segments of all its readers, so they share one cached result.
+        return get_exact_frame_times(track, None if source.segment is None else source.segment.end)
+
+    def _has_lost_frames(self) -> bool:
+        """Decode the frames that a lost packet would affect, so that the count is right before the caller uses it."""
+        suspects = self._list_frames_after_holes()
+        try:
+            for _ in self.decode(suspects):
+                pass
+        except FrameMismatchError:
+            return True
+        except MediaError as error:
+            log.debug("Other frames may still be readable: %s", error)
+        return False
+
+    def _list_frames_after_holes(self) -> list[int]:
+        """Return the indices of the segment's first few frames after each hole in the timestamps."""
+        durations = np.diff(self.seconds)
+        if not self.indices or not len(durations):
+            return []
+        keyframe = self.indices.start
+        while keyframe > 0 and not self.times.is_keyframe(keyframe):
+            keyframe -= 1
+        after_holes = np.flatnonzero(durations > MIN_HOLE_RATIO * np.median(durations)) + 1
+        after_holes = after_holes[(keyframe < after_holes) & (after_holes < self.indices.stop)]
+        if len(after_holes) > MAX_CHECKED_HOLES:
+            return []
+        suspects: set[int] = set()
+        for index in after_holes.tolist():
+            first = max(index, self.indices.start)
+            suspects.update(range(first, min(first + FRAMES_CHECKED_PER_HOLE, self.indices.stop)))
+        return sorted(suspects)
+
+    def _create_predicate(self, wanted: Sequence[int]) -> FramePredicate:
+        get_start = lru_cache(self.times.starts.__getitem__)
+
+        def is_wanted(start: Fraction, end: Fraction) -> bool:
+            position = bisect_left(wanted, start, key=get_start)
+            return position < len(wanted) and get_start(wanted[position]) < end
+
+        return is_wanted
+
+    def _iter_samples(
+        self, wants: FramePredicate | None = None, on_sample: Callable[[Track, Any], object] | None = None
+    ) -> Generator[Frame | MediaError, None, None]:
+        # Tracks that are read in step never seek.
+        samples = self._handle.get().samples([self._track], wants, in_step=self._is_sequential)
+        try:
+            for track, sample in samples:
+                assert isinstance(sample, Frame | MediaError)
+                if on_sample is not None and isinstance(sample, Frame):
+                    on_sample(track, sample)
+                yield sample
+        finally:
+            if isinstance(samples, Generator):  # end the pass now, even if a traceback keeps it alive
+                samples.close()
+
+    def _number_frames(self, frames: Iterator[Frame | MediaError]) -> Iterator[tuple[range, Frame]]:
+        """Yield each frame with the indices that it stands for."""
+        times = self.times
+        index = 0
+        may_skip = True  # a pass may begin with a seek
+        for frame in frames:
+            if isinstance(frame, MediaError):
+                raise frame
+            if may_skip and times.start_of(index) != frame.seconds:
+                index = bisect_left(times.starts, frame.seconds, lo=index)
+            if index == len(times.starts) or times.starts[index] != frame.seconds:
+                raise self._explain_mismatch(frame.seconds)
+            stop = index + 1
+            if self._options.damaged == "drop":  # a frame also replaces the damaged frames after it
+                stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
+            yield range(index, stop), frame
+            index = stop
+            may_skip = frame.size is None  # a placeholder for frames that were not decoded
+
+    def _explain_mismatch(self, seconds: Fraction) -> FrameMismatchError:
+        return FrameMismatchError(
+            f"{self._handle.get().location}: the decoded frames do not match the packets at {format_seconds(seconds)}",
+            hints=["is the file damaged?"],
+        )

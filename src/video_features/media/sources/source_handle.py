@@ -1,0 +1,89 @@
+"""`SourceHandle`: gives each process its own open copy of a source, after a fork and after pickling."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from typing import Any
+
+from ..._utils.process import leak_after_fork
+from ...errors import MediaError, SettingsError
+from ..identification.identity import Identity, Source, identify
+from ..open_source import open_source
+from ..source import MediaSource
+from .source_paths import RemoteFile
+
+
+class SourceHandle:
+    """An open source, which another process opens again on first use.
+
+    A forked process must neither use nor close the source that it has inherited: it shares the parent's file offsets
+    and connections, and it lacks the decoder's threads.
+
+    Args:
+        opened_from: What the source was opened from. If it is given, the handle owns the source and closes it.
+    """
+
+    def __init__(self, source: MediaSource, opened_from: Source | None = None) -> None:
+        self._identity = replace(source.identity, resolved=None)  # `resolved` may hold an open archive
+        self._origin = _find_origin(source.identity, opened_from)
+        self._fps = getattr(source, "fps", None)  # only images and arrays are opened with a frame rate
+        self._segment = source.segment
+        self._source: MediaSource | None = source
+        self._pid = os.getpid()
+        self._owns_source = opened_from is not None
+        self._is_closed = False
+        leak_after_fork(source)
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self._origin is None and not self._is_closed:
+            raise SettingsError(
+                f"{self._identity.location}: `read` cannot send a video in memory to another process",
+                hints=["send its frames instead"],
+            )
+        return {**self.__dict__, "_source": None}
+
+    def get(self) -> MediaSource:
+        """Return this process's source. Raises ValueError after `close`, and MediaError if it cannot be reopened."""
+        self.check_open()
+        if self._pid != os.getpid() and self._origin is not None:  # a fork has its own copy of a video in memory
+            self._source = None
+        if self._source is None:
+            self._source = self._reopen()
+            self._pid = os.getpid()
+            self._owns_source = True
+            leak_after_fork(self._source)
+        return self._source
+
+    def check_open(self) -> None:
+        if self._is_closed:
+            raise ValueError("the video is closed; use it within its `with` block, or within `read`")
+
+    def close(self) -> None:
+        source = self._source
+        self._source = self._origin = None
+        self._is_closed = True
+        if source is not None and self._owns_source and self._pid == os.getpid():
+            with source:
+                source.warnings.finish()
+
+    def _reopen(self) -> MediaSource:
+        assert self._origin is not None
+        identity = known = self._identity
+        if isinstance(self._origin, str | os.PathLike):
+            identity = identify(self._origin)
+            sizes = {identity.size_bytes, known.size_bytes} - {None}  # a busy server reports no size
+            if len(sizes) > 1 or identity.modified_ns != known.modified_ns:
+                raise MediaError(f"{known.location}: has changed since it was opened", hints=["open it again"])
+        return open_source(self._origin, fps=self._fps, identity=identity, segment=self._segment)
+
+
+def _find_origin(identity: Identity, opened_from: Source | None) -> Source | None:
+    """Return what another process can open, or None for a video in memory whose content is not at hand."""
+    if identity.local_path is not None:
+        return identity.address  # absolute, because the working directory may change
+    if opened_from is not None or identity.resolved is None:
+        return opened_from
+    if isinstance(identity.resolved, RemoteFile):
+        return identity.resolved.path  # unlike the address, it includes the URL's signature
+    return identity.address
