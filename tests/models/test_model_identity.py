@@ -127,7 +127,13 @@ def test_assume_unchanged_from_a_config_file_reaches_workers():
     Path("run.yaml").write_text("assume_unchanged: true\nsource_fps: 4\n")
     run_cli("extract", write_toy("+frames"), "a", "b", "--config", "run.yaml", "--isolate", "-o", "out")
     assert count_models("ab") == 1
-    assert not any("assume" in path.read_text() for path in Path("out/configs").iterdir())
+    assert not any("assume_unchanged:" in path.read_text() for path in Path("out/configs").iterdir())
+
+
+def test_adding_a_video_after_an_edit_offers_assume_unchanged(caplog):
+    run(write_toy())
+    run(write_toy("+frames"), "b")
+    assert "assume_unchanged=True" in caplog.text
 
 
 def test_assume_unchanged_covers_neither_weights_nor_settings():

@@ -16,7 +16,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state
-from .conflicts import describe_settings_conflict
+from .conflicts import ASSUME_UNCHANGED_HINT, describe_settings_conflict, differs_only_in_code
 from .known_videos import open_run_index
 from .update_decision import Decision, UpdateDecider, Verb
 
@@ -34,6 +34,7 @@ class _Comparison(NamedTuple):
     example: Message | None = None
     num_same: int = 0
     num_other: int = 0
+    is_only_code: bool = False  # whether `assume_unchanged` would cover the example
 
 
 class MixedSettingsNotice:
@@ -59,13 +60,15 @@ class MixedSettingsNotice:
             if is_repair:
                 continue
             self._compared_names.add(name)
-            example, num_same, num_other = self._compare(name)
+            example, num_same, num_other, is_only_code = self._compare(name)
             if example is None or num_same > num_other:
                 continue
             if overwrites:
                 self._overwritten_names.append(name)
             else:
                 hint = either(MATCH_HINT, "choose another output folder")
+                if is_only_code:
+                    hint = either(ASSUME_UNCHANGED_HINT, "choose another output folder")
                 self._warn(Message("adding {} mixes the {}", decision.task.location, example, hints=[hint]))
 
     def finish(self) -> None:
@@ -118,6 +121,7 @@ def _compare_outputs(
         if output.entry.kind_text:  # the reference tool saves no settings
             positions_by_kind[output.entry.kind_text].append(position)
     example = None
+    is_only_code = False
     num_same = num_other = 0
     for positions in sorted(positions_by_kind.values(), key=len, reverse=True):
         entry = outputs[positions[0]].entry
@@ -136,7 +140,8 @@ def _compare_outputs(
             if first is not None:
                 cause = to_message(difference).cause
                 example = Message("{} features in {}: the output {!r} {}", name, index.name, first.name, cause)
-    return _Comparison(example, num_same, num_other)
+                is_only_code = differs_only_in_code(entry.kind.provenance, provenance)
+    return _Comparison(example, num_same, num_other, is_only_code)
 
 
 def _is_gone(output: SavedOutput) -> bool:
