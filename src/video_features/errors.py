@@ -51,6 +51,10 @@ class MissingInputError(SettingsError):
     """A list, a table or another input does not exist. Commands exit with 1, as for a missing video or folder."""
 
 
+class InputRejectedError(SettingsError):
+    """The user's model or transform has failed on an input. Other inputs may work."""
+
+
 class MediaError(VideoFeaturesError):
     """A video or audio file cannot be opened or fully decoded."""
 
@@ -146,7 +150,7 @@ def is_access_error(error: BaseException) -> bool:
 def classify_fault(error: BaseException) -> Fault:
     """Return where the cause of a video's failure may lie. Only a verdict on the video or its settings is final."""
     causes = list(iter_causes(error))
-    if any(isinstance(cause, (MemoryError, FloatingPointError)) for cause in causes):
+    if any(isinstance(cause, (MemoryError, FloatingPointError, InputRejectedError)) for cause in causes):
         return "model"
     if any(isinstance(cause, (OSError, WriteError)) for cause in causes):
         return "storage"

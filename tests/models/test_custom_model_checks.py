@@ -15,7 +15,7 @@ from torch import nn
 from torchvision.transforms import v2
 
 from support.media.media_files import write_audio
-from video_features import SettingsError, load, load_features, plan
+from video_features import MediaError, SettingsError, extract, load, load_features, plan
 
 project = custom.project
 
@@ -80,7 +80,7 @@ def test_first_clip_and_padded_audio():
 
 
 def test_file_gets_normalize_unless_it_has_its_own():
-    assert custom.run("extract", "color.py", "frames", *custom.OPTIONS, "--normalize").exit_code == 0
+    assert custom.run_cli("extract", "color.py", "frames", *custom.OPTIONS, "--normalize").exit_code == 0
     assert_close(load_features("out", video="frames").embeddings, MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True))
     own = "    class Settings(FrameSettings):\n        normalize: bool = setting(False, 'Of the pixels.')\n"
     Path("color.py").write_text("from video_features.settings import FrameSettings, setting" + COLOR + own)
@@ -132,6 +132,7 @@ def test_state_is_reported_and_has_no_trace_of_the_probe(cls, expected, caplog):
         (lambda batch: mean_color(batch) + torch.rand(3), {}, "samples"),
         (mean_color, {"transform": lambda image: image.rotate(90 * (random.random() < 0.1))}, "transform is random"),
         (mean_color, {"transform": v2.UniformTemporalSubsample(2), "stack_size": 4}, "single frames"),
+        (mean_color, {"transform": v2.ToDtype(torch.float32)}, "ToImage"),
     ],
 )
 def test_model_with_a_warning_still_resumes(function, settings, warning, caplog):
@@ -246,6 +247,91 @@ def test_legacy_output_is_kept_and_reported_once_if_wrong(function, settings, fa
     first, second = (save(Apply(function), **settings) for _ in range(2))
     assert (first.status, second.status, second.warnings) == ("skipped", "skipped", ())
     assert [defect in warning for warning in first.warnings] == ([True] if defect else [])
+
+
+def test_clamp_to_the_loudest_input_is_found_before_any_audio(caplog):
+    def clamped_level(samples):
+        level = samples.square().mean(1, keepdim=True).clamp(min=1e-10).log10()
+        return torch.maximum(level, level.max() - 8)
+
+    load(Apply(clamped_level), sample_rate=2000, batch_size=4, **CPU)
+    assert "batches of one" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda batch: mean_color(batch)[torch.arange(len(batch)) % 2],
+        lambda batch: mean_color(batch)[:2],
+        lambda batch: mean_color(batch) * torch.ones(2, 1)[: len(batch)],
+    ],
+)
+def test_batch_effect_beyond_two_inputs_is_found_on_real_inputs(function, caplog):
+    assert_close(embed(Apply(function), batch_size=4), MEANS)
+    assert caplog.text.count("batches of one") == 1
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.float16, torch.bfloat16])
+def test_tolerance_for_batches_follows_the_dtype(dtype, caplog):
+    embed(Apply(lambda batch: mean_color(batch).to(dtype).float() * (1.004 if len(batch) > 1 else 1)), batch_size=4)
+    assert ("batches of one" in caplog.text) == (dtype == torch.float32)
+
+
+def test_callers_autocast_is_no_change():
+    with torch.autocast("cpu", torch.bfloat16):
+        save(make_module())
+    assert save(make_module()).status == "skipped"
+
+
+def only_real_frames(image):
+    if np.shape(image) != FRAMES.shape[1:]:
+        raise MediaError("no face")
+    return image
+
+
+def test_real_inputs_give_the_keys_and_dtypes_if_generated_inputs_fail():
+    settings = {"transform": only_real_frames, "normalize": True, "batch_size": 3}
+    assert [save(Apply(color_and_ids), **settings).status for _ in range(2)] == ["done", "skipped"]
+    values = load_features("out", video="frames").values
+    assert values["ids"].tolist() == (BRIGHTEST + 2**40).tolist()
+    assert_close(values["color"], MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True))
+
+
+def test_model_that_takes_only_the_videos_size():
+    model = nn.Sequential(nn.Flatten(), nn.Linear(FRAMES[0].size, 4), nn.Tanh())
+    assert_close(embed(model), model(PIXELS / 255))
+    assert_close(embed(model, modules=["1"]), model[:2](PIXELS / 255))
+
+
+def test_model_that_rejects_real_inputs_too_is_blamed():
+    assert save(nn.Conv1d(1, 1, 1)).fault == "model"
+
+
+def test_state_has_no_trace_of_a_probe_on_real_inputs():
+    extractor = load(RunningSum(), transform=only_real_frames, **CPU)
+    assert_close([extractor.extract([frame], source_fps=1).embeddings[0] for frame in FRAMES], MEANS.cumsum(0))
+
+
+@pytest.mark.parametrize("settings", [{}, {"modules": ["0"]}])
+def test_loaded_model_is_not_built_again_for_other_sizes(settings):
+    source = COLOR.replace(", crop=(16, 16)", "").replace("from torch", "Path('built').touch(); from torch")
+    extractor = load(run_cell(source)["Color"], **CPU, **settings)
+    Path("built").unlink()
+    videos = {str(width): np.full((1, 16, width, 3), width, np.uint8) for width in (17, 18, 19)}
+    for width, outcome in zip((17, 18, 19), extract(videos, extractor, source_fps=1), strict=True):
+        assert_close(outcome.features.embeddings, [[width / 255] * 3])
+    assert not Path("built").exists()
+
+
+def test_one_tensor_in_a_list():
+    assert_close(embed(Apply(lambda batch: [mean_color(batch)])), MEANS)
+
+
+@pytest.mark.parametrize(("declaration", "shapes"), [("    dimension = 3", {"color": (8, 3)}), ("", {})])
+def test_dry_run_of_a_model_that_cannot_be_built_here(declaration, shapes, caplog):
+    source = COLOR.replace("from torch import nn", "raise RuntimeError('no GPU')") + declaration
+    (planned,) = plan("frames", run_cell(source)["Color"], source_fps=4)
+    assert planned.shapes == {"color": shapes} and "no GPU" in caplog.text
 
 
 def test_dry_run_downloads_nothing_for_the_probe():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -100,6 +101,45 @@ def test_each_worker_touches_only_its_gpu_and_sleeps_during_passes(extract: Any,
     _, processes = extract(*resnet, "--batch-size", 1, lengths=lengths, gpus=2)
     assert sorted(process.gpus for process in processes) == [[0], [1]]
     assert sum(process.spins for process in processes) < sum(lengths) / 4  # the checks at the start may spin
+
+
+OWN_MODEL = """
+from pathlib import Path
+import torch
+from torch import nn
+from video_features.extraction import ImageTransform
+from video_features.models.base import FrameModel
+from video_features.weights import Weights
+
+class Mine(FrameModel):
+    name, weights, transform = "mine", Weights(path=Path(__file__)), ImageTransform(resize=(32,))
+
+    def build_model(self, checkpoint):
+        model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+        model.register_buffer("weights", torch.empty(2**30, dtype=torch.uint8, device="cuda"))
+        model.cycle = [model]
+        return model
+"""
+EXTRACT_ON_TWO_GPUS = """
+import logging, sys, numpy, torch, video_features
+logging.basicConfig()
+logging.getLogger("video_features").setLevel("DEBUG")
+videos = {str(index): numpy.full((2, 32, 64, 3), index, numpy.uint8) for index in range(3)}
+runs = [("resnet", {"model": "resnet18", "weights": sys.argv[1]}), (sys.argv[2], {}), (torch.nn.AvgPool2d(32), {})]
+for model, settings in runs:
+    print("NEXT RUN", file=sys.stderr)
+    outcomes = video_features.extract(videos, model, source_fps=1, devices=["cuda:0", "cuda:0", "cuda:1"], **settings)
+    assert [outcome.status for outcome in outcomes] == ["done"] * 3
+"""
+
+
+def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: Path, resnet: list[Any]) -> None:
+    (tmp_path / "mine.py").write_text(OWN_MODEL)
+    output, processes = run_python("-c", EXTRACT_ON_TWO_GPUS, resnet[-1], tmp_path / "mine.py", gpus=2)
+    assert sorted(process.gpus for process in processes) == sorted([[0], [0], [1]] * 3)
+    built_in, file, module = (re.findall("Limiting this process.*", run) for run in output.split("NEXT RUN")[1:])
+    assert len(built_in) == 2 and built_in == file == module
+    assert max(process.peak for process in processes) < 2 * GIB  # the file's model is never there twice
 
 
 def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:

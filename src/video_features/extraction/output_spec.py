@@ -21,7 +21,7 @@ from ..settings.shared import is_set
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
 from .sampling.base import Sampler
 from .sampling.visual_sampler import VisualSampler
-from .stream import Stream, check_min_length, count_embeddings, list_outputs
+from .stream import UNKNOWN_SHAPE, Stream, check_min_length, count_embeddings, list_outputs
 
 if TYPE_CHECKING:
     from .extractor import Extractor
@@ -155,6 +155,8 @@ class StreamOutputSpec(OutputSpec):
             read_size()  # fails if the box does not fit
         num_steps = self._count_steps(estimate)
         streams = [_fit_to_frames(stream, read_size) for stream in extractor.streams]
+        if any(stream.embedding_shape == UNKNOWN_SHAPE for stream in streams):  # only real inputs will show it
+            return {}
         return {output.key: (num_steps, *_step_shape(output, read_size)) for output in list_outputs(streams)}
 
     def _count_steps(self, estimate: SamplingEstimate) -> int:

@@ -42,7 +42,7 @@ WINDOW_MEMORY_FACTOR = 8
 LONG_WINDOW_FRAMES = 1024  # shorter windows fit in memory on any machine, unless the preprocessed frames are large
 PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
-UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that `infer_shapes` replaces
+UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that a `ModelProbe` replaces
 
 # Fields of earlier releases. The removed fields, listed with their defaults, are now methods.
 RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
@@ -258,6 +258,8 @@ class Stream:
     def make_empty_values(self) -> Array:
         """Return the array of a video without time steps, (0, *output_shape)."""
         shape = () if callable(self.output_shape) else self.output_shape
+        if self.embedding_shape == UNKNOWN_SHAPE:  # the probe is deferred, and has had no input
+            shape = (0,)
         return np.zeros((0, *shape), self.dtype)
 
     def chain(self) -> list[Stream]:

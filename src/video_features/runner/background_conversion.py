@@ -126,7 +126,7 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
 
 def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
     """In the background process, extract each example video again, which converts and caches the models."""
-    for extractor in config.with_weights(config.build()):
+    for extractor in config.with_weights(config.build("cpu")):
         if extractor.name in examples:
             source = examples[extractor.name]
             if extractor.segmenter is not None:

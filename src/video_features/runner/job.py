@@ -18,6 +18,7 @@ from ..settings.feature_settings import is_fast
 from ..storage.paths.locations import Location
 from .engines.base import Observer
 from .engines.executor_factory import choose_executor
+from .engines.process_executor import stop_probe_process
 from .finishing import count_missing_videos, prune_outputs, write_recipe_files
 from .notices import RunNotices
 from .preparing.prepared_run import PreparedRun, prepare_run
@@ -44,8 +45,12 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
-        with _ignoring_model_state(request):
-            self.prepared: PreparedRun = prepare_run(request, checks_paths=checks_paths)
+        try:
+            with _ignoring_model_state(request):
+                self.prepared: PreparedRun = prepare_run(request, checks_paths=checks_paths)
+        except BaseException:
+            stop_probe_process()  # it may hold a GPU
+            raise
         self.total: int | None = self.prepared.inputs.total
         self.names: list[str] = list(self.prepared.request.features)
         self.root: Location | None = self.prepared.root

@@ -145,17 +145,20 @@ class Request:
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
-        from ..models.loading import build_extractors  # keeps --help fast
+        from ..extraction.probing.probe import collect_findings, probe_options  # keeps --help fast
+        from ..models.loading import build_extractors
 
         run = self.run
-        extractors = build_extractors(
-            self.features,
-            predict=run.show_pred,
-            source_fps=run.source_fps,
-            feature_by_name=self.feature_by_name,
-            device=run.device_names[0],
-            is_dry_run=is_dry_run,
-        )
+        known = collect_findings([loaded.extractor for loaded in self.loaded.values()])
+        with probe_options(known=known, only_plans=is_dry_run or run.engine == "ray"):
+            extractors = build_extractors(
+                self.features,
+                predict=run.show_pred,
+                source_fps=run.source_fps,
+                feature_by_name=self.feature_by_name,
+                device=run.device_names[0],
+                is_dry_run=is_dry_run,
+            )
         for extractor in extractors:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)

@@ -98,8 +98,8 @@ class WorkerConfig:
         sizes = [settings.batch_size or LARGEST_DEFAULT_BATCH for settings in self.by_feature.values()]
         return 1 + min(max(sizes), MAX_WAITING_VIDEOS)
 
-    def build(self) -> list[Extractor]:
-        """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
+    def build(self, device: str | None = None) -> list[Extractor]:
+        """Build the extractors, without weights. Models are probed on `device`, by default the run's first device."""
         run = self.run
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
         extractors = build_extractors(
@@ -107,7 +107,7 @@ class WorkerConfig:
             predict=run.show_pred,
             source_fps=run.source_fps,
             feature_by_name=self.feature_by_name,
-            device=run.device_names[0],
+            device=device or run.device_names[0],
         )
         for extractor in extractors:
             if extractor.vf_tracked is not None and extractor.name in self.tracked:
@@ -124,12 +124,12 @@ class WorkerConfig:
         obtain_weights(built, self.run, self.weights)
         return built
 
-    def create_processor(self, threads: int | None = None) -> VideoProcessor:
+    def create_processor(self, threads: int | None = None, device: str | None = None) -> VideoProcessor:
         """Build a processor that uses `threads` CPU threads, by default all. Its models are not loaded yet."""
         if threads is not None:
             set_num_cores(threads)
         run = self.run
-        extractors = self.with_weights(self.build())
+        extractors = self.with_weights(self.build(device))
         return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run, self.num_videos)
 
 

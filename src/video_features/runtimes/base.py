@@ -6,7 +6,7 @@ import importlib
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -41,7 +41,10 @@ def building_models(*, fixes_cores: bool = True) -> Iterator[None]:
     if torch is None or not hasattr(torch, "get_rng_state"):  # another thread may have only begun to import it
         yield
         return
-    with torch.random.fork_rng(devices=[]), limit_torch_threads(fixes_cores=fixes_cores):
+    with torch.random.fork_rng(devices=[]), limit_torch_threads(fixes_cores=fixes_cores), ExitStack() as stack:
+        for device_type in ("cpu", "cuda", "mps"):  # the caller's autocast must not affect the model or its signature
+            if torch.amp.is_autocast_available(device_type) and torch.is_autocast_enabled(device_type):
+                stack.enter_context(torch.autocast(device_type, enabled=False))
         yield
 
 

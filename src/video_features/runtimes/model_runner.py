@@ -279,10 +279,21 @@ def has_native_bf16(device: Device) -> bool:
     return "BF16" in cpu_capabilities()
 
 
+def _build_for(device: Device, spec: ModelSpec) -> nn.Module:
+    """Build a model. If the user's code calls `.cuda()`, that means `device`, and not the first GPU."""
+    if device.type != "cuda":
+        return spec.build()
+    import torch
+
+    with torch.cuda.device(device.index):
+        return spec.build()
+
+
 def create_torch_runtime(
     spec: ModelSpec, placement: Placement, model: nn.Module | None = None, *, compiled: bool = False
 ) -> Runtime:
-    model = spec.build() if model is None else model
+    if model is None:
+        model = _build_for(placement.device, spec)
     from .pytorch import CompiledTorchRuntime, TorchRuntime
 
     return CompiledTorchRuntime(model, placement, spec.model) if compiled else TorchRuntime(model, placement)

@@ -90,6 +90,20 @@ class TorchRuntime:
         with self._forward_context():
             yield _TorchSession(self._device, self._call_model)
 
+    @contextmanager
+    def lend_model(self) -> Iterator[nn.Module]:
+        """Yield the model for direct calls, with its weights in their original memory format."""
+        with exclusive_forward():
+            was_channels_last = self._is_channels_last
+            if was_channels_last:
+                self._undo_channels_last()
+            try:
+                yield self.model
+            finally:
+                if was_channels_last:
+                    to_channels_last(self.model)
+                    self._is_channels_last = True
+
     def _run(self, method: str, inputs: Sequence[Any]) -> Any:
         # Outside the lock, so that the copy overlaps with another pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -33,6 +33,7 @@ from ..time_steps import EmbeddingSpan, TimedEmbedding
 from .model_host import ModelHost
 
 InputItem = Frame | AudioExcerpt | TimedEmbedding
+Forward = Callable[[Sequence[Any], int], tuple[Array, Array | None]]  # see `ModelRunner.__call__`
 
 # Peak until a frame is preprocessed: 1.5 to 3 bytes as decoded, 3 in RGB, and up to 12 as floats or 4 in PIL.
 BYTES_PER_PIXEL = 16
@@ -292,9 +293,8 @@ def compute_embeddings(
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
         return model.generate(stream.generate_embeddings, pairs, size)
     probe = stream.vf_model_slot.probe
-    if probe is not None and not probe.run(tuple(shape)).is_batch_independent:
-        size = 1
-    features, logits = _run_passes(stream, model, size, windows)
+    forward = model if probe is None else partial(probe.run_batch, model, tuple(shape))
+    features, logits = _run_passes(stream, forward, size, windows)
     with _hint_numpy_inputs(f"postprocess of {stream.key}"):
         values = np.asarray(stream.postprocess(features, shape))
     if stream.crops > 1:
@@ -305,7 +305,7 @@ def compute_embeddings(
 
 
 def _run_passes(
-    stream: Stream, model: ModelRunner, size: int, windows: Sequence[PendingWindow]
+    stream: Stream, forward: Forward, size: int, windows: Sequence[PendingWindow]
 ) -> tuple[Array, Array | None]:
     """Return the features and logits, (windows × crops, …). Each crop of a window is a separate model input."""
     crops = []  # (the items of a window, the index of a crop)
@@ -316,7 +316,7 @@ def _run_passes(
     for start in range(0, len(crops), size):
         with _hint_numpy_inputs(f"collate of {stream.key}"):
             inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
-        passes.append(model(inputs, size))
+        passes.append(forward(inputs, size))
         del inputs  # free these clips before the next clips are built
     return concatenate_outputs(passes)
 

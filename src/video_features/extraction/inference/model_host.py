@@ -129,7 +129,7 @@ class ModelHost:
         head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
         if self._needs_plain_pytorch:
             if placement.runtime not in ("auto", "torch"):
-                log.warning("%s runs in plain PyTorch, as it returns integers or is not deterministic", stream.model)
+                log.warning("%s runs in plain PyTorch, as it may return integers or keep a state", stream.model)
             placement = replace(placement, runtime="torch")
         self.runner = ModelRunner(spec, placement, head)
         device = getattr(self.runner.runtime, "preprocessing_device", None)

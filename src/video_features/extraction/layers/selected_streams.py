@@ -17,7 +17,6 @@ from ..extractor import Extractor
 from ..inference.fast_mode import FastChoices
 from ..predictions.zero_shot import to_unit_length
 from ..probing.probe import BatchFactory, ModelProbe, Shape
-from ..probing.probe_result import ProbeResult
 from ..stream import Stream, normalize_embeddings, split_outputs
 from .selection import OutputSelection, TracedOutputs
 
@@ -74,7 +73,6 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         super().__init__(extractor, stream, device)
         self._selection = selection
         self._key_prefix = f"{stream.key}_" if len(extractor.streams) > 1 else ""
-        self._traces: list[TracedOutputs] = []  # by input size
         has_built_in_settings = type(extractor.settings).__module__.startswith(f"{PACKAGE}.models.")
         self._is_built_in = has_built_in_settings and not stream.vf_model_slot.is_custom
         self._is_attached = False
@@ -95,10 +93,6 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
 
     def parse_details(self, values: dict[str, Any]) -> TracedOutputs:
         return TracedOutputs.from_json(values)
-
-    def report(self, result: ProbeResult[TracedOutputs]) -> None:
-        super().report(result)
-        self._traces.append(result.details)
 
     def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
         trace = self.run(item_shape).details
@@ -126,7 +120,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         from .token_pooling import SubmoduleReader
 
         model = self.stream.build_model(checkpoint)
-        return SubmoduleReader(model, self._traces, self._selection, predicts=self.stream.labels is not None)
+        return SubmoduleReader(model, self.findings.details, self._selection, predicts=self.stream.labels is not None)
 
     def postprocess(self, features: Array, item_shape: Shape) -> Array:
         """Replace the family's `postprocess`, which is meant for the final embedding. Only normalization is kept."""

@@ -95,8 +95,11 @@ class FeaturePipeline(Pipeline):
         self._name = name or provenance.feature  # for messages
         self._staging = staging
         self._streams_by_key = {stream.key: stream for stream in streams}
-        outputs = list_outputs(streams)
-        self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
+        self._quantizes = settings.dtype == "int8"
+        self._buffers: dict[str, OutputBuffer] = {}
+        for stream in streams:
+            if not _awaits_real_inputs(stream):
+                self._create_buffers(stream)
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
@@ -303,7 +306,9 @@ class FeaturePipeline(Pipeline):
         if probe is None:
             return
         if not self._spans[key] and not self._num_taken:
-            stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
+            if probe.find_result(self._item_shapes[key]) is not None:
+                stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
+            self._create_buffers(stream)
         if embedding.value.shape != stream.output_shape:
             raise MediaError(
                 f"the output of {stream.model} has the shape {embedding.value.shape} at "
@@ -324,6 +329,11 @@ class FeaturePipeline(Pipeline):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
         self._spans[key].append(replace(embedding.span, scores=None))  # scores may be far larger than the embedding
+
+    def _create_buffers(self, stream: Stream) -> None:
+        for output in list_outputs([stream]):
+            if output.key not in self._buffers:
+                self._buffers[output.key] = _create_buffer(output, self._staging, self._quantizes)
 
     def _store_pooled(self) -> None:
         """For per=video, store the single pooled embedding of each stream."""
@@ -352,7 +362,8 @@ class FeaturePipeline(Pipeline):
         """Return the first `count` time steps, by default all."""
         values = {}
         predictions = {}
-        for stream in self._streams:
+        for stream in self._streams_by_key.values():
+            self._create_buffers(stream)  # a deferred probe may have had no input
             outputs = list_outputs([stream])
             for output in outputs:
                 values[output.key] = self._finish_values(output, count or len(self._spans[stream.key]))
@@ -481,6 +492,12 @@ def _list_languages(spans: Sequence[EmbeddingSpan]) -> list[str]:
     """Return the spoken languages, most frequent first."""
     counts = Counter(span.language for span in spans if span.language)
     return [language for language, _ in counts.most_common()]
+
+
+def _awaits_real_inputs(stream: Stream) -> bool:
+    """Whether the keys and dtypes of a stream's outputs are unknown until its first embedding."""
+    probe = stream.vf_model_slot.probe
+    return probe is not None and probe.is_deferred
 
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:

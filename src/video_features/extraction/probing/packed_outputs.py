@@ -29,6 +29,9 @@ class PackedOutputs(nn.Module):
 
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
         features, logits = self.model(batch)
+        is_in_list = isinstance(features, list | tuple) and len(features) == 1  # as from timm's `features_only`
+        if is_in_list:
+            features = features[0]
         tensors = self._select_tensors(features)
         integer_dtypes = self._find_integer_dtypes(tensors)
         if integer_dtypes:
@@ -38,6 +41,7 @@ class PackedOutputs(nn.Module):
             if not is_single:
                 self.layout.part_shapes = {key: list(tensor.shape[1:]) for key, tensor in tensors.items()}
             self.layout.integer_dtypes = integer_dtypes
+            self.layout.is_in_list = is_in_list
             self.layout.is_filled = True
         if is_single:
             return tensors[""], logits

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
+Shape = tuple[int, ...]
 # The dataclass in which a subclass of `ModelProbe` describes the outputs: `PackedLayout` or `TracedOutputs`.
 Details = TypeVar("Details")
 
@@ -21,6 +22,7 @@ class ProbeResult(Generic[Details]):
         is_batch_independent: Whether an input gives the same features in a batch as alone. False if a batch fails.
         details: The findings of the probe's subclass. Only that subclass reads them.
         hardware: The kind of CPU or GPU.
+        precision: The lowest precision in which the model computes: fp32, fp16 or bf16.
     """
 
     shape: Sequence[int]
@@ -29,6 +31,28 @@ class ProbeResult(Generic[Details]):
     is_batch_independent: bool
     details: Details
     hardware: str
+    precision: str
+
+
+@dataclass
+class ProbeFindings(Generic[Details]):
+    """All that is known about one model. Probes of the same model share it, and a worker can send it to its parent.
+
+    Attributes:
+        frame_size: The size of the generated frames that the model has accepted.
+        test_shape: The shape of a preprocessed test item, or None if the model has rejected all generated inputs.
+        results: The result for each shape of the preprocessed items, in the order of measurement.
+        details: The details of each measured result. A loaded model may hold this list, and sees it grow.
+        has_random_transform: Whether the transform gives other results for the same input.
+        warnings: The warnings that have been logged.
+    """
+
+    frame_size: tuple[int, int] = (0, 0)
+    test_shape: Shape | None = None
+    results: dict[Shape, ProbeResult[Details]] = field(default_factory=dict)
+    details: list[Details] = field(default_factory=list)
+    has_random_transform: bool = False
+    warnings: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -38,9 +62,11 @@ class PackedLayout:
     Attributes:
         part_shapes: If the model returns a dictionary, the shape of each entry for one input.
         integer_dtypes: The dtype of each entry that holds integers. A single tensor has the key "".
+        is_in_list: Whether the model returns its only tensor in a list or a tuple.
         is_filled: Whether the first forward pass has run.
     """
 
     part_shapes: dict[str, list[int]] = field(default_factory=dict)
     integer_dtypes: dict[str, str] = field(default_factory=dict)
+    is_in_list: bool = False
     is_filled: bool = False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 from pathlib import Path
@@ -11,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import SettingsError
-from ...messages import Message
 from ...runtimes.base import Array
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
@@ -19,12 +17,10 @@ from ..extractor import Extractor, has_local_weights
 from ..layers.selected_streams import RESERVED_KEYS
 from ..stream import UNKNOWN_SHAPE, Stream
 from .probe import BatchFactory, ModelProbe, Shape
-from .probe_result import PackedLayout
+from .probe_result import PackedLayout, ProbeResult
 
 if TYPE_CHECKING:
     from torch import nn
-
-log = logging.getLogger(__name__)
 
 
 def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool = False) -> Extractor:
@@ -33,16 +29,18 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
     A dry run downloads weights only if it needs them to find a shape.
 
     Raises:
-        SettingsError: A model whose shape is unknown fails on the test inputs.
+        SettingsError: A model whose shape is unknown returns outputs that cannot be saved.
     """
     streams = []
     for stream in extractor.streams:
         slot = stream.vf_model_slot
-        if stream.embedding_shape == UNKNOWN_SHAPE:
+        if slot.probe is not None:  # by `select_outputs`
+            streams.append(stream)
+        elif stream.embedding_shape == UNKNOWN_SHAPE:
             if not _has_one_pass_per_embedding(stream):
                 raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
             streams.append(_OutputProbe(extractor, stream, device).attach())
-        elif slot.is_custom and slot.probe is None and (not is_dry_run or has_local_weights(extractor)):
+        elif slot.is_custom and (not is_dry_run or has_local_weights(extractor)):
             streams.append(_probe_declared(extractor, stream, device))
         else:
             streams.append(stream)
@@ -56,32 +54,37 @@ def _has_one_pass_per_embedding(stream: Stream) -> bool:
 def _probe_declared(extractor: Extractor, stream: Stream, device: str | None) -> Stream:
     if stream.is_frame_sized or not _has_one_pass_per_embedding(stream):
         return stream
-    try:
-        return _OutputProbe(extractor, stream, device).attach()
-    except SettingsError as error:  # the model may need real faces, or a GPU that only the workers have
-        log.warning(Message("{} runs without the checks on generated inputs: {}", stream.model, error))
-        return stream
+    return _OutputProbe(extractor, stream, device).attach()
 
 
 class _OutputProbe(ModelProbe[PackedLayout]):
     """Probes a model's own output, which is a tensor or a dictionary of tensors."""
 
     def attach(self) -> Stream:
-        """Probe the model. If it returns a dictionary or integers, make the stream wrap it in `PackedOutputs`."""
+        """Probe the model. Unless it is known to return one tensor of floats, wrap it in `PackedOutputs`."""
         stream = super().attach()
-        layout = self.test_result.details
-        for name in layout.part_shapes:
+        if self.is_deferred or self.has_layout_per_size or self.has_integers or self.test_result.details.is_in_list:
+            stream = stream.changed(build_model=self._build_packed)
+            self._host.stream = stream
+        return stream
+
+    def report(self, result: ProbeResult[PackedLayout]) -> None:
+        super().report(result)
+        model = self.stream.model
+        for name in result.details.part_shapes:
             if name in RESERVED_KEYS or not re.fullmatch(r"\w[\w.-]*", name):
-                cause = f"{stream.model} returns the key {name!r}, which is reserved or cannot be part of a file name"
+                cause = f"{model} returns the key {name!r}, which is reserved or cannot be part of a file name"
                 raise SettingsError(cause, hints=["rename it"])
-        if not layout.part_shapes and not layout.integer_dtypes:
-            return stream
-        dtypes = {self._to_key(name): dtype for name, dtype in layout.integer_dtypes.items()}
-        if dtypes and self._takes_means():
-            self.warn_once(f"the integers of {stream.model} are averaged over each time step, and saved as floats")
-            dtypes = {}
-        self._host.stream = stream.changed(build_model=self._build_packed, vf_integer_dtypes=dtypes)
-        return self._host.stream
+        if result.details.integer_dtypes and self._takes_means():
+            self.warn_once(f"the integers of {model} are averaged over each time step, and saved as floats")
+
+    @property
+    def has_declared_shape(self) -> bool:
+        return self.stream.embedding_shape != UNKNOWN_SHAPE
+
+    @property
+    def has_layout_per_size(self) -> bool:
+        return bool(self.test_result.details.part_shapes)
 
     @property
     def has_integers(self) -> bool:
@@ -105,6 +108,9 @@ class _OutputProbe(ModelProbe[PackedLayout]):
     def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
         layout = self.run(item_shape).details
         parts = {self._to_key(name): tuple(shape) for name, shape in layout.part_shapes.items()}
+        if layout.integer_dtypes and not self._takes_means():
+            dtypes = {self._to_key(name): dtype for name, dtype in layout.integer_dtypes.items()}
+            stream = stream.changed(vf_integer_dtypes=dtypes)
         return super().fit_to_items(stream, item_shape).changed(vf_parts=parts or stream.vf_parts)
 
     def _build_packed(self, checkpoint: Path) -> nn.Module:

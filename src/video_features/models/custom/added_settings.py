@@ -79,10 +79,10 @@ def _with_unit_length(stream: Stream) -> Stream:
 
 def _normalize(stream: Stream, features: Array, item_shape: tuple[int, ...]) -> Array:
     embeddings = stream.postprocess(features, item_shape)
+    probe = stream.vf_model_slot.probe
+    if probe is not None and probe.find_result(tuple(item_shape)) is not None and probe.has_layout_per_size:
+        stream = probe.fit_to_items(stream, tuple(item_shape))
     if not stream.vf_parts:
         return to_unit_length(embeddings)
-    probe = stream.vf_model_slot.probe
-    if probe is not None:
-        stream = probe.fit_to_items(stream, tuple(item_shape))
     parts = split_outputs(stream, embeddings).values()
     return np.concatenate([part.reshape(*embeddings.shape[:-1], -1) for part in parts], axis=-1)

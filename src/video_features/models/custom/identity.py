@@ -16,8 +16,9 @@ from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
 from ...weights import Weights
 from ...weights.resolve import resolve_weights, verify_weights
-from .base import CustomFeature
+from .base import CustomFeature, ModelIdentity
 from .path_rules import list_local_checkpoints
+from .run_state import noting_writes
 
 log = logging.getLogger(__name__)
 
@@ -94,7 +95,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
     identity = feature.identity
     for stream in extractor.streams:
         slot = stream.vf_model_slot
-        if slot.probe is None:
+        if slot.probe is None or slot.probe.is_deferred:
             continue
         slot.signature = replace(
             slot.probe.create_signature(),
@@ -104,7 +105,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         )
         key = json.dumps([stream.key, get_recorded_settings(extractor.settings)], default=str)
         first = identity.signatures.setdefault(key, slot.signature)
-        if slot.signature.agrees_with(first):
+        if slot.signature.agrees_with(first) and _agrees_on_cpu(stream, identity, key):
             slot.signature = first  # so that all processes share their conversions, despite rounding
             continue
         message = to_message(
@@ -119,3 +120,19 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         log.warning(message)  # a class may have random weights on purpose
         if not slot.probe.test_result.is_deterministic:  # a worker lacks the program's seed
             slot.signature = first  # the next run compares its own signature with the saved signature
+
+
+def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
+    """Compare a worker's module with the user's original, if the parent process could not probe it on the GPU.
+
+    The parent calls this first, and stores the original's results on the CPU in `identity`.
+    """
+    probe = stream.vf_model_slot.probe
+    assert probe is not None
+    cpu_key = f"cpu {key}"
+    is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and bool(probe.create_signature().samples)
+    if not is_repeatable_module or not (probe.has_asked_worker or cpu_key in identity.signatures):
+        return True
+    with noting_writes(identity.containers):
+        signature = probe.measurer.create_cpu_signature()
+    return signature is None or signature.agrees_with(identity.signatures.setdefault(cpu_key, signature))

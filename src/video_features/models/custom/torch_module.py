@@ -14,7 +14,8 @@ import PIL.Image
 import torch
 from torch import Tensor, nn
 
-from ...errors import SettingsError, format_exception, short_repr
+from ..._utils.logs import log_and_ignore
+from ...errors import InputRejectedError, MediaError, SettingsError, format_exception, short_repr
 from ...extraction import ImageTransform, unit_range
 from ...extraction.inference.model_host import WeightsInMemory
 from ...extraction.probing.device_check import TOLERANCE, make_test_frame, measure_difference
@@ -34,6 +35,7 @@ log = logging.getLogger(__name__)
 Transform = Callable[..., Any]
 
 PROCESSOR_OUTPUTS = ("pixel_values", "input_values", "input_features")
+MAX_UNIT_LEVEL = 2  # pixels from 0 to 1 stay below this, although bicubic resizing overshoots
 SAMPLE_RATES = Bounds(1000, 768_000, "it is in Hz")
 DURATIONS = Bounds(0.001, 3600, "it is in seconds")
 
@@ -191,15 +193,39 @@ def _adapt_frame_transform(transform: Transform | None) -> Transform:
     if isinstance(transform, nn.Sequential) or type(transform).__module__.startswith("torchvision."):
         adapters += [_transform_tensor, _transform_as_clip]
     frame = make_test_frame(0)
+    for adapter in adapters:
+        with log_and_ignore(Exception, log, "The transform rejects a generated frame in %s", adapter.__name__):
+            adapter(transform, frame)
+            if adapter is _transform_image and _transform_tensor in adapters:
+                _warn_if_levels_differ(transform, frame)
+            return partial(adapter, transform)
+    return partial(_transform_with_any, adapters, transform)  # it may accept real frames
+
+
+def _warn_if_levels_differ(transform: Transform, frame: RGB) -> None:
+    """Warn if torchvision's transform converts tensors to floats up to 255, but leaves Pillow images as they are."""
+    with log_and_ignore(Exception, log, "The transform does not take tensors"):
+        if not isinstance(transform(PIL.Image.fromarray(frame)), PIL.Image.Image):
+            return
+        from_tensor = _transform_tensor(transform, frame)
+        if from_tensor.dtype.kind == "f" and from_tensor.max() > MAX_UNIT_LEVEL:
+            cause = "the transform leaves Pillow images unconverted, so the model gets pixels from 0 to 1"
+            log.warning(to_message(cause, hints=["for 0 to 255, start the transform with torchvision's v2.ToImage()"]))
+
+
+def _transform_with_any(
+    adapters: Sequence[Callable[[Transform, RGB], Array]], transform: Transform, frame: RGB
+) -> Array:
+    """Return the result of the first adapter whose form of the frame the transform accepts."""
     errors = []
     for adapter in adapters:
         try:
-            adapter(transform, frame)
+            return adapter(transform, frame)
+        except MediaError:
+            raise
         except Exception as error:  # raised by the user's transform
             errors.append(error)
-            continue
-        return partial(adapter, transform)
-    raise SettingsError(
+    raise InputRejectedError(
         Message("{transform} fails on a Pillow image ({})", format_exception(errors[0])),
         hints=[Hint("if it takes float tensors, put torchvision's ToTensor() before it")],
     ) from errors[0]

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import logging
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 
 from ...errors import SettingsError
+from ...extraction.probing.probe import probe_options
 from ...messages import Message
 from ...runtimes.devices import Device, choose_device
 from ...settings import RunSettings
-from ...storage.caches.disk_cache import on_cache_miss
 from ...storage.paths.locations import Location
 from ..video_processor import VideoProcessor, WorkerConfig
 from .base import Executor, Observer
 from .local_executor import create_local_executor
-from .process_executor import prepare_worker_processes, probe_models_in_worker
-
-log = logging.getLogger(__name__)
+from .process_executor import probing_in_worker
 
 
 def get_local_devices(run: RunSettings) -> list[Device]:
@@ -44,21 +41,11 @@ def check_engine_output_path(run: RunSettings, root: Location | None) -> None:
         )
 
 
-def probing_in_worker(config: WorkerConfig) -> AbstractContextManager[None]:
-    """Return a context in which the first worker process loads any model metadata that is not cached yet.
-
-    Loading the metadata imports PyTorch, which takes seconds. The worker has to import PyTorch anyway.
-    """
-    run = config.run
-    if run.engine == "ray" or not run.in_processes:
-        return nullcontext()
-
-    def probe() -> None:
-        log.info("Importing PyTorch to load model metadata (first run only)")
-        prepare_worker_processes(config)
-        probe_models_in_worker(config)
-
-    return on_cache_miss(probe)
+def probing_for_engine(config: WorkerConfig) -> AbstractContextManager[None]:
+    """Return a context in which building the extractors leaves the GPUs to the run's workers, if it has any."""
+    if config.run.engine == "ray":
+        return probe_options(avoids_gpu=True)
+    return probing_in_worker(config)
 
 
 def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: Observer) -> Executor:

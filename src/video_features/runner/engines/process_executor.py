@@ -8,9 +8,10 @@ import signal
 import sys
 import time
 from collections import deque
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from multiprocessing import resource_tracker
 from multiprocessing.connection import wait
 from typing import Any, NamedTuple
@@ -19,8 +20,12 @@ from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
+from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
+from ...runtimes.devices import CPU, available_devices, choose_device
+from ...settings import RunSettings
+from ...storage.caches.disk_cache import on_cache_miss
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .channel import Channel, ChannelClosed, LogRelay
@@ -30,6 +35,7 @@ from .worker_loop import (
     ComputeProgress,
     LoadModels,
     ModelsLoaded,
+    ProbeDone,
     ProbeModels,
     ReadProgress,
     ReadWaiting,
@@ -108,7 +114,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         self._dispatch(min(free, key=lambda process: (process.num_failures, len(process.tasks))), task)
 
     def shutdown(self) -> None:
-        _stop_probe_process()
+        stop_probe_process()
         running = [process for process in self._processes if process.is_started]
         for process in running:
             process.request_stop()
@@ -279,7 +285,8 @@ class _Child(NamedTuple):
     liveness: Any  # write end of a pipe that the child sees close when the parent exits
 
 
-_probe_processes: list[_Child] = []  # at most one: the process that has probed the models and awaits reuse
+# At most one: the process that has probed a run's models on the run's first device, and awaits reuse.
+_probe_processes: list[tuple[RunSettings, _Child]] = []
 
 
 @dataclass(eq=False)
@@ -328,7 +335,7 @@ class _WorkerProcess(Worker):
 
     def start(self, config: WorkerConfig, threads: int | None) -> None:
         """Start the process, or reuse the probe process, and have it load the models."""
-        self._child = _take_or_start_process()
+        self._child = _take_or_start_process(config.run, self.device)
         self.is_ready = False
         with suppress(ChannelClosed):  # a dead process is detected by the next read
             self.channel.send(LoadModels(config, self.device, threads))
@@ -374,37 +381,74 @@ def _describe_exit(exit_code: int | None) -> str:
     return f"signal {name}{out_of_memory}"
 
 
-def probe_models_in_worker(config: WorkerConfig) -> None:
-    """Have a worker process cache the model metadata. If it dies, nothing is cached.
+@contextmanager
+def probing_in_worker(config: WorkerConfig) -> Iterator[None]:
+    """Within the block, let the first worker process probe the models, if the run has worker processes.
 
-    The next `_WorkerProcess` reuses this process, which has already imported its libraries.
+    This process then needs no GPU. Nor does it import PyTorch for uncached model metadata, which takes seconds.
+    """
+    if not config.run.in_processes:
+        yield
+        return
+    ask_worker = cache(partial(_probe_models_in_worker, config))
+
+    def load_metadata() -> None:
+        log.info("Importing PyTorch to load model metadata (first run only)")
+        ask_worker()
+
+    name = config.run.device_names[0]
+    device = available_devices()[0] if name is None else choose_device(name)
+    uses_gpu = device != CPU and not device.is_provisional
+    with on_cache_miss(load_metadata), probe_options(ask_worker=ask_worker if uses_gpu else None, avoids_gpu=True):
+        yield
+
+
+def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
+    """Have a worker process probe the models and cache their metadata. If it dies, there are no findings.
+
+    The run's first `_WorkerProcess` reuses this process, which has already imported its libraries.
 
     Raises:
         VideoFeaturesError: No model matches the settings.
     """
-    child = _take_or_start_process()
-    with suppress(ChannelClosed):
+    prepare_worker_processes(config)
+    stop_probe_process()
+    child = _start_process()
+    _probe_processes.append((config.run, child))
+    try:
         child.channel.send(ProbeModels(config))
-        reply = child.channel.receive(on_log=partial(LogRelay().log, "first worker"))
-        _probe_processes.append(child)
-        if reply.error is not None:
-            raise reply.error
+        reply: ProbeDone = child.channel.receive(on_log=partial(LogRelay().log, "first worker"))
+    except ChannelClosed:
+        stop_probe_process()
+        return {}
+    if reply.error is not None:
+        raise reply.error
+    return reply.findings
 
 
-def _stop_probe_process() -> None:
-    """Stop the process of `probe_models_in_worker`, unless a `_WorkerProcess` has taken it."""
+def stop_probe_process() -> None:
+    """Stop the process that has probed the models, unless a `_WorkerProcess` has taken it."""
     while _probe_processes:
-        process, channel, liveness = _probe_processes.pop()
+        _, (process, channel, liveness) = _probe_processes.pop()
         channel.close()
         process.join(PROBE_EXIT_SECONDS)
         process.kill()
         liveness.close()
 
 
-def _take_or_start_process() -> _Child:
-    """Return the process that has probed the models if there is one, or else start a new worker process."""
+def _take_or_start_process(run: RunSettings, device: str | None) -> _Child:
+    """Return the process that has probed this run's models on this device, or else start a new worker process."""
     if _probe_processes:
-        return _probe_processes.pop()
+        probed_run, child = _probe_processes[0]
+        if probed_run is not run:
+            stop_probe_process()  # it may hold the GPU
+        elif device == run.device_names[0]:
+            _probe_processes.clear()
+            return child
+    return _start_process()
+
+
+def _start_process() -> _Child:
     context: Any = multiprocessing.get_context(get_start_method())
     connection, worker_connection = context.Pipe()
     worker_liveness, liveness = context.Pipe(duplex=False)

@@ -21,8 +21,8 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
 from multiprocessing.connection import Connection
 
 from ..._utils.garbage_collection import garbage_collection_paused
@@ -30,6 +30,7 @@ from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
 from ...errors import UnexpectedError, VideoFeaturesError, escape_unprintable, format_exception
+from ...extraction.probing.probe import FindingsByKey, collect_findings, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
@@ -65,7 +66,8 @@ class LoadModels:
 class ProbeDone:
     """The model metadata is cached, unless `error` rejects the settings."""
 
-    error: VideoFeaturesError | None
+    error: VideoFeaturesError | None = None
+    findings: FindingsByKey = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -163,13 +165,17 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
     with suppress(KeyboardInterrupt, ChannelClosed, WorkerStopped):
         unblock_signals()
         request = channel.receive()
-        while isinstance(request, ProbeModels):
-            channel.send(ProbeDone(_probe_models(request.config)))
+        probed = ProbeDone()
+        if isinstance(request, ProbeModels):
+            probed = _probe_models(request.config)
+            channel.send(probed)
             request = channel.receive()
         try:
-            processor = request.config.create_processor(request.threads)
+            device = _claim_device(request.config, request.device)
+            with probe_options(known=probed.findings):
+                processor = request.config.create_processor(request.threads, _get_probe_device(device))
             package_log.setLevel(logging.DEBUG if is_verbose else logging.INFO)
-            device = _load_models(processor, request)
+            processor.load(device)
         except Exception as error:
             log_traceback(log, "The models cannot be loaded", error)
             channel.send(StartFailed(_to_start_error(error, request.device)))
@@ -178,13 +184,20 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
         run_worker_loop(processor, channel.receive, partial(_send, channel))
 
 
-def _load_models(processor: VideoProcessor, request: LoadModels) -> Device:
-    device_name = request.device
-    # Not `choose_device(None)`: the parent has already warned about an unusable GPU.
-    device = available_devices()[0] if device_name is None else choose_device(device_name)
-    configure_allocator(device, request.config.run.device_names.count(device_name))
-    processor.load(device)
+def _claim_device(config: WorkerConfig, name: str | None) -> Device:
+    """Return this worker's device, and limit the worker to its share of a GPU before any model runs there."""
+    device = _get_default_device() if name is None else choose_device(name)
+    configure_allocator(device, config.run.device_names.count(name))
     return device
+
+
+@cache  # after the probe, another GPU may have more free memory
+def _get_default_device() -> Device:
+    return available_devices()[0]  # not `choose_device(None)`: the parent has already warned about an unusable GPU
+
+
+def _get_probe_device(device: Device) -> str:
+    return "cpu" if device.is_provisional else str(device)
 
 
 def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesError:
@@ -194,15 +207,16 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
     return UnexpectedError(f"a worker process{where} cannot start: {format_exception(error)}")
 
 
-def _probe_models(config: WorkerConfig) -> VideoFeaturesError | None:
-    """Build the extractors, which caches their model metadata, and return the error if the settings are invalid."""
+def _probe_models(config: WorkerConfig) -> ProbeDone:
+    """Build the extractors on the run's first device, which probes their models and caches their metadata."""
     # Any other error recurs when the parent builds them.
     with log_and_ignore(Exception, log, "The models cannot be probed"), garbage_collection_paused():
         try:
-            config.build()
+            device = _claim_device(config, config.run.device_names[0])
+            return ProbeDone(findings=collect_findings(config.build(_get_probe_device(device))))
         except VideoFeaturesError as error:
-            return error
-    return None
+            return ProbeDone(error)
+    return ProbeDone()
 
 
 def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> None:

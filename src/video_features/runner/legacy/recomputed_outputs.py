@@ -42,7 +42,7 @@ def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     structure, probe = stream.vf_structure, stream.vf_model_slot.probe
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if probe is not None:
-        is_repeatable = bool(probe.create_signature().samples)
+        is_repeatable = not probe.is_deferred and bool(probe.create_signature().samples)
         return is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
     if extractor.feature in ("timm", "clip"):  # their layers came from the library
         return selection.pool is not None and not selection.has_layers
@@ -75,7 +75,7 @@ def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: floa
     Checks one video per frame size and caches the result, unless the model's outputs depend on the batch.
     """
     slot = video.extractor.streams[0].vf_model_slot
-    if slot.probe is not None and not slot.probe.test_result.is_batch_independent:
+    if slot.probe is not None and (slot.probe.is_deferred or not slot.probe.test_result.is_batch_independent):
         return _compare(video, stored, tolerance)
     source = stored.record["source"]
     step_shapes = [shape[1:] for shape in stored.shapes.values()]

@@ -30,7 +30,7 @@ from ...settings.recipes import Recipe
 from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import warn_if_named_like_a_file
 from ..benchmark_files import get_recipe_to_write
-from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_in_worker
+from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_for_engine
 from ..notices import warn_about_unused_prompts
 from ..request import Request
 from ..resume.known_videos import KnownVideos
@@ -159,7 +159,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
 
 
 def _build_extractors(request: Request, config: WorkerConfig) -> list[Extractor]:
-    with probing_in_worker(config), garbage_collection_paused():
+    with probing_for_engine(config), garbage_collection_paused():
         extractors = request.build_extractors()
     raise_on_interrupt()  # nothing has been written up to this point
     check_distinct_folders(request, extractors)

@@ -21,6 +21,7 @@ from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
 from ..channel import LogForwarder, LogMessage
 from ..local_executor import create_local_executor
+from ..process_executor import probing_in_worker
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +94,8 @@ class RayWorker:
             )
         threads = max(1, int(self._cpus))
         self._observer = Observer()
-        self._processor = self._config.create_processor(threads)
+        with probing_in_worker(self._config):
+            self._processor = self._config.create_processor(threads)
         self._executor = create_local_executor(self._config, self._processor, self._observer, threads=threads)
         if not self._config.run.in_processes:  # worker processes load their own models
             self._processor.load(choose_device(self._config.run.device))

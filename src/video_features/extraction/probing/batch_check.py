@@ -1,0 +1,92 @@
+"""`BatchCheck`: makes sure that real inputs give the same features in a batch as alone."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy as np
+
+from ...errors import format_exception
+from ...runtimes.base import Array, map_leaves
+from ...runtimes.model_runner import ModelRunner, concatenate_outputs
+from .device_check import TOLERANCE, measure_difference
+
+log = logging.getLogger(__name__)
+
+# Relative to the largest value. A GPU picks other kernels for another batch size, and they round differently.
+TOLERANCES = {"fp32": TOLERANCE, "tf32": 1e-2, "fp16": 1e-2, "bf16": 5e-2}
+MAX_PADDED_INPUTS = 8  # compared in a runtime that pads each single input to a full batch
+
+Outputs = tuple[Array, Array | None]  # features and logits
+Comparison = Callable[[Array, Array], bool]
+
+
+class BatchCheck:
+    """Runs a model's batches, and compares the first batch with its inputs alone.
+
+    A later batch is compared too if it is at least twice as large. After a mismatch, every input runs alone.
+    Threads need no lock: each batch that starts before the verdict is compared itself.
+    """
+
+    def __init__(self, on_mismatch: Callable[[], None]) -> None:
+        self._on_mismatch = on_mismatch
+        self._compared_size = 1
+        self._has_mismatch = False
+
+    def run(self, runner: ModelRunner, agree: Comparison, inputs: Sequence[Any], size: int) -> Outputs:
+        """Return the outputs for the inputs. `size` is the full batch size, for runtimes that pad."""
+        if self._has_mismatch:
+            return run_one_by_one(runner, inputs)
+        if len(inputs) < 2 * self._compared_size:
+            outputs = runner(inputs, size)
+            if len(inputs) == 1 or len(outputs[0]) == len(inputs):  # a submodule may see only a chunk of the batch
+                return outputs
+        else:
+            confirmed = _run_and_compare(runner, agree, inputs, size)
+            if confirmed is not None:
+                self._compared_size = len(inputs)
+                return confirmed
+        outputs = run_one_by_one(runner, inputs)  # raises if an input is at fault, and not the batch
+        self._has_mismatch = True
+        self._on_mismatch()
+        return outputs
+
+
+def _run_and_compare(runner: ModelRunner, agree: Comparison, inputs: Sequence[Any], size: int) -> Outputs | None:
+    """Return the outputs of a batch, or None if the batch fails or its inputs give other features alone."""
+    try:
+        features, logits = _copy_outputs(runner(inputs, size))
+    except Exception as error:  # raised by the user's model
+        log.debug("A batch of %d inputs fails: %s", len(inputs), format_exception(error))
+        return None
+    if len(features) != len(inputs):
+        return None
+    indices = list(range(len(inputs)))
+    if runner.runtime.pads and len(inputs) > MAX_PADDED_INPUTS:
+        indices = np.linspace(0, len(inputs) - 1, MAX_PADDED_INPUTS, dtype=int).tolist()
+    # With `size`, a runtime pads each input with copies of itself, and needs no conversion for another batch size.
+    alone, _ = run_one_by_one(runner, [inputs[index] for index in indices], size)
+    return (features, logits) if agree(features[indices], alone) else None
+
+
+def run_one_by_one(runner: ModelRunner, inputs: Sequence[Any], size: int = 1) -> Outputs:
+    """Run each input in its own forward pass. The model gets copies, because it may modify its input in place."""
+    return concatenate_outputs([_copy_outputs(runner([copy_arrays(single)], size)) for single in inputs])
+
+
+def _copy_outputs(outputs: Outputs) -> Outputs:
+    """Copy the arrays, because the model may reuse its output buffer in the next pass."""
+    features, logits = outputs
+    return features.copy(), None if logits is None else logits.copy()
+
+
+def is_close(actual: Array, expected: Array, tolerance: float = TOLERANCE) -> bool:
+    """Compare relative to the largest value. NaN counts as zero here; the run reports any NaN in real features."""
+    return measure_difference(np.nan_to_num(actual), np.nan_to_num(expected)) <= tolerance
+
+
+def copy_arrays(model_input: Any) -> Any:
+    """Copy an input's NumPy arrays, which a batch of one would share with the model. Stacking copies tensors anyway."""
+    return map_leaves(model_input, lambda leaf: leaf.copy() if isinstance(leaf, np.ndarray) else leaf)

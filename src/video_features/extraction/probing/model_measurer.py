@@ -1,0 +1,179 @@
+"""`ModelMeasurer`: builds or borrows a model, and runs the passes that a `ModelProbe` asks for."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic
+
+import numpy as np
+from torch import nn
+
+from ..._utils.logs import log_and_ignore
+from ...errors import InputRejectedError, SettingsError, VideoFeaturesError, format_exception
+from ...messages import Hint
+from ...outputs.model_signature import ModelSignature
+from ...runtimes.base import Array, iter_leaves
+from ...runtimes.devices import CPU, Device
+from ...runtimes.model_runner import ModelRunner
+from ...runtimes.pytorch import TorchRuntime
+from ..inference.model_host import ModelHost
+from .batch_check import TOLERANCES, is_close
+from .probe_passes import CpuOnly, ProbePasses, build_on, describe_hardware, fork_random_states, probing_on
+from .probe_result import Details, ProbeResult
+
+if TYPE_CHECKING:
+    from .probe import ModelProbe
+
+log = logging.getLogger(__name__)
+
+NUM_SAMPLED_VALUES = 16
+CLIP_AXES = 4  # (C, T, H, W)
+
+
+class ModelMeasurer(Generic[Details]):
+    """Measures a model without ever holding two copies of it on a GPU. For `only_plans`, see `ProbeOptions`."""
+
+    def __init__(self, probe: ModelProbe[Details], host: ModelHost, *, only_plans: bool) -> None:
+        self._probe = probe
+        self._stream = probe.stream
+        self._host = host
+        self._only_plans = only_plans
+        self._spare_model: nn.Module | None = None  # see `measure_layout`
+
+    def measure_copy(self, inputs: Sequence[Any], device: Device) -> ProbeResult[Details]:
+        """Build a copy of the model, and run the passes that the docstring of `probe.py` lists."""
+        with probing_on(device):
+            wrapper, result, second_features = self._compare_passes(self._build_model(device), inputs, device)
+            if not result.is_deterministic or not self._stream.vf_model_slot.is_custom:
+                return result
+            if result.is_batch_independent and self._mixes_contrasting_inputs(wrapper, result, device):
+                result = replace(result, is_batch_independent=False)
+            del wrapper.model  # two models may not fit in memory
+            with log_and_ignore(Exception, log, "Cannot build %s again", self._stream.model):
+                wrapper.model = self._build_model(device)
+                with fork_random_states(seed=1):
+                    rebuilt_features = ProbePasses(inputs, device).compute(wrapper, 1)
+                result = replace(result, is_deterministic=is_close(rebuilt_features, second_features))
+            return result
+
+    def measure_first_real_inputs(self, runner: ModelRunner, inputs: Sequence[Any]) -> ProbeResult[Details]:
+        """Run the deferred probe on the loaded model. A model with a state is built again afterward."""
+        with self._borrow_wrapper(runner) as loaded:
+            result = self._compare_passes(loaded.model, inputs, runner.device)[1]
+            if not result.is_deterministic:
+                del loaded.model
+                loaded.model = self._build_model(runner.device)
+        return result
+
+    def measure_layout(self, inputs: Sequence[Any], runner: ModelRunner | None) -> ProbeResult[Details]:
+        """Return the first result, with the shape and the details that the outputs have for these inputs."""
+
+        def measure(model: nn.Module, device: Device) -> ProbeResult[Details]:
+            passes = ProbePasses(inputs, device)
+            with self._explain_failure(inputs[0]):
+                wrapper, details = self._probe.prepare_model(model, passes.make_batch)
+                return replace(self._probe.test_result, shape=passes.compute(wrapper, 0).shape[1:], details=details)
+
+        if runner is not None and isinstance(runner.runtime, TorchRuntime) and self._probe.test_result.is_deterministic:
+            with self._borrow_wrapper(runner) as loaded:
+                return measure(loaded.model, runner.device)
+        # OpenVINO and a dry run have no model in PyTorch, and test inputs must not reach a loaded model with a state.
+        device = self._probe.choose_device() if runner is None else CPU
+        with probing_on(device):
+            if self._spare_model is None:
+                self._spare_model = self._build_model(device)
+            return measure(self._spare_model, device)
+
+    def create_cpu_signature(self) -> ModelSignature | None:
+        """Return what the model computes for one generated input on the CPU, or None if it cannot run there."""
+        with log_and_ignore(Exception, log, "%s cannot run on the CPU", self._stream.model), probing_on(CPU), CpuOnly():
+            item_shape = self._probe.generated_inputs.make_item(0).shape
+            passes = ProbePasses(self._probe.generated_inputs.make_test_inputs(item_shape), CPU)
+            wrapper, details = self._probe.prepare_model(self._build_model(CPU), passes.make_batch)
+            outputs = self._probe.split_features(passes.compute(wrapper, 1), details)
+            return ModelSignature([list(item_shape)], [_project(output.ravel()) for output in outputs], "cpu")
+        return None
+
+    def _compare_passes(
+        self, model: nn.Module, inputs: Sequence[Any], device: Device
+    ) -> tuple[nn.Module, ProbeResult[Details], Array]:
+        """Run two inputs alone and together. Return the model's wrapper, the result and the second input's features."""
+        passes = ProbePasses(inputs, device)
+        with self._explain_failure(inputs[0]), fork_random_states(seed=0):
+            wrapper, details = self._probe.prepare_model(model, passes.make_batch)
+            first, second, first_again = (passes.compute(wrapper, index) for index in (0, 1, 0))
+            if first.ndim < 2 or len(first) != 1:
+                raise SettingsError(
+                    f"{self._stream.model} returns the shape {first.shape} for a batch of one input",
+                    hints=["make it return (batch, dimension), as with flatten(1) instead of squeeze()"],
+                )
+            precision = passes.find_precision(wrapper)
+            agree = partial(self._probe.outputs_agree, details, TOLERANCES[precision])
+            is_batch_independent = passes.matches_in_batch(wrapper, [first, second], agree)
+        split = partial(self._probe.split_features, details=details)
+        outputs = zip(split(first), split(second), strict=True)
+        result = ProbeResult(
+            shape=first.shape[1:],
+            samples=[_project(np.append(*pair)) for pair in outputs],
+            # The same batch runs in the same kernels, so half precision needs no wider tolerance here.
+            is_deterministic=self._probe.outputs_agree(details, TOLERANCES["fp32"], first_again, first),
+            is_batch_independent=is_batch_independent,
+            details=details,
+            hardware=describe_hardware(device),
+            precision=precision,
+        )
+        return wrapper, result, second
+
+    def _mixes_contrasting_inputs(self, wrapper: nn.Module, result: ProbeResult[Details], device: Device) -> bool:
+        with log_and_ignore(Exception, log, "%s rejects contrasting inputs", self._stream.model), fork_random_states(0):
+            passes = ProbePasses(self._probe.generated_inputs.make_contrasting_inputs(), device)
+            alone = [passes.compute(wrapper, index) for index in (0, 1)]
+            agree = partial(self._probe.outputs_agree, result.details, TOLERANCES[result.precision])
+            return not passes.matches_in_batch(wrapper, alone, agree)
+        return False
+
+    def _build_model(self, device: Device) -> nn.Module:
+        try:
+            with self._host.load_options.apply():
+                return build_on(device, partial(self._stream.build_model, self._host.local_weights.path))
+        except Exception as error:
+            if isinstance(error, VideoFeaturesError) or not self._only_plans:
+                raise
+            cause = f"{self._stream.model} cannot be built on this machine ({format_exception(error)})"
+            raise InputRejectedError(cause) from error
+
+    @contextmanager
+    def _borrow_wrapper(self, runner: ModelRunner) -> Iterator[Any]:
+        """Yield the loaded model's wrapper, which holds the model in its attribute `model`."""
+        assert isinstance(runner.runtime, TorchRuntime)
+        # A deferred model may have failed only for lack of autocast.
+        precision = runner.precision if self._probe.is_deferred else "fp32"
+        with probing_on(runner.device, precision), runner.runtime.lend_model() as wrapper:
+            yield wrapper
+
+    @contextmanager
+    def _explain_failure(self, model_input: Any) -> Iterator[None]:
+        """Turn an exception from the user's model into an InputRejectedError that gives the shape of the batch."""
+        try:
+            yield
+        except VideoFeaturesError:
+            raise
+        except Exception as error:
+            leaves = list(iter_leaves(model_input))
+            shapes = " and ".join(str((1, *leaf.shape)) for leaf in leaves)
+            cause = f"{self._stream.model} fails on a batch of shape {shapes} ({format_exception(error)})"
+            hint = "check its transform, and that it accepts float32"
+            if leaves[0].ndim > CLIP_AXES:
+                hint = "the transform must return one frame: from a video model's processor, take `.pixel_values[0][0]`"
+            other_inputs = Hint("a module gets clips with {stack_size}, and audio with {sample_rate}")
+            raise InputRejectedError(cause, hints=[hint, other_inputs]) from error
+
+
+def _project(values: Array) -> list[float]:
+    """Reduce the values to a few sums with fixed random weights. Each value contributes to exactly one sum."""
+    weighted = np.nan_to_num(values) * np.random.RandomState(0).standard_normal(len(values))
+    return [float(f"{block.sum():.6g}") for block in np.array_split(weighted, NUM_SAMPLED_VALUES)]
