@@ -87,6 +87,34 @@ def test_file_gets_normalize_unless_it_has_its_own():
     assert_close(embed("color.py", normalize=True), MEANS)
 
 
+def test_model_with_a_float64_constant_gets_float64():
+    model = Apply(lambda net, x: net((x.mean((1, 2)) @ torch.from_numpy(np.eye(3))).float()), nn.Linear(3, 4))
+    family = run_cell(COLOR)["Color"]
+    family.transform = staticmethod(lambda frame: frame / 255)
+    family.build_model = lambda self, checkpoint: model
+    assert_close(embed(family), model(torch.from_numpy(FRAMES / 255)))
+
+
+def test_registries_of_subclasses_see_only_the_users_classes():
+    color = run_cell(COLOR)["Color"]
+    registered = []
+
+    class Registry(type(color)):
+        def __init__(cls, name, *args, **kwargs):
+            registered.append(name)
+
+    class Base(color, metaclass=Registry):
+        def __init_subclass__(cls, key):
+            super().__init_subclass__()
+            registered.append(key)
+
+    class Mine(Base, key="mine"):
+        pass
+
+    assert_close(embed(Mine), MEANS)
+    assert registered == ["Base", "mine", "Mine"]
+
+
 def test_transform_of_a_class_may_return_float64():
     family = run_cell(COLOR)["Color"]
     family.transform = staticmethod(lambda frame: frame.transpose(2, 0, 1) / 255)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from abc import ABCMeta
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Literal
+from typing import Literal, cast
 
 import numpy as np
 
@@ -43,6 +44,13 @@ class _AudioTail(AudioSettings):
     )
 
 
+class _WithoutSubclassHooks:
+    """As the first base of a class, keeps `__init_subclass__` of the other bases from running."""
+
+    def __init_subclass__(cls) -> None:
+        pass
+
+
 def add_settings(family: type[ModelFamily]) -> type[ModelFamily]:
     """Return a subclass with the settings whose names the family does not use itself."""
     if not issubclass(family, FrameModel | ClipModel | AudioModel):
@@ -56,8 +64,11 @@ def add_settings(family: type[ModelFamily]) -> type[ModelFamily]:
     candidates["normalize"] = _Normalize
     added = [cls for name, cls in candidates.items() if not hasattr(own, name) and name not in get_setting_names(own)]
     settings = type("Settings", (own, *added), {"__module__": family.__module__})
+    dataclass(frozen=True, kw_only=True)(settings)
     namespace = {"__module__": family.__module__, "__doc__": family.__doc__, "Settings": settings}
-    return type(family.__name__, (family,), namespace)
+    # The user's base class or metaclass may register each subclass, or require class keywords, so neither is called.
+    subclass = ABCMeta.__new__(type(family), family.__name__, (_WithoutSubclassHooks, family), namespace)
+    return cast("type[ModelFamily]", subclass)
 
 
 def apply_added_settings(extractor: Extractor) -> Extractor:
