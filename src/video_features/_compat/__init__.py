@@ -1,5 +1,5 @@
 """Import paths, names and keywords of earlier releases.
 
-`aliases.py` adds released names to the current modules, and replaces nothing. Released keywords are declared at their
-definitions, with the decorators of `_utils/legacy_names.py`.
+`aliases.py` adds legacy names to the current modules, without replacing any current code. Legacy keywords are declared
+on the function or class that accepts them, with the decorators of `_utils/legacy_names.py`.
 """

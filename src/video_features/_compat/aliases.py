@@ -1,4 +1,4 @@
-"""The table of released names and import paths, and the code that serves them.
+"""Tables of the names and import paths of earlier releases, and the import hook that keeps them working.
 
 The package's `__init__` installs `LegacyModuleFinder`, which adapts each module right after it is imported.
 """
@@ -22,7 +22,7 @@ def _moved(module: str, names: str) -> dict[str, str]:
     return {name: f"{module}:{name}" for name in names.split()}
 
 
-# {released module: {released name: its current name in the same module, or "module:name"}}
+# {module of an earlier release: {legacy name: its current name in the same module, or "module:name"}}
 ALIASES: dict[str, dict[str, str]] = {
     "models._flow": {"build_flow_stream": "_compat.families:build_flow_stream"},
     # Renamed
@@ -139,7 +139,7 @@ ALIASES: dict[str, dict[str, str]] = {
     "storage.remote": {"RemoteStorage": "_compat.pickles:StoragePlaceholder"},
 }
 
-# {released module: the module that has its content now}
+# {module of an earlier release: the module that has its content now}
 MOVED_MODULES = {
     "_utils.model_catalog": "model_info.model_catalog",
     "analysis.classification.evaluation": "analysis.classification.classification",
@@ -330,7 +330,7 @@ MODULE_STYLE_FAMILIES = (
     *("timm", "vggish", "videomae_v2"),
 )
 
-# {module: "module:function" of `_compat`, which is called with it and adds released names}
+# {module: its adapter, as "module:function" in `_compat`}. An adapter adds legacy names to the imported module.
 ADAPTERS = {
     "api": "attributes:adapt_api",
     "extraction": "contract:adapt_extraction",
@@ -348,7 +348,7 @@ ADAPTERS = {
 
 
 def add_legacy_names(module_name: str) -> None:
-    """Add a module's released names to it."""
+    """Add a module's legacy names from `ALIASES`. Names that moved to another module are imported on first access."""
     namespace = vars(sys.modules[module_name])
     aliases = ALIASES.get(module_name.removeprefix(f"{PACKAGE}."), {})
     renamed = {old: namespace[new] for old, new in aliases.items() if ":" not in new}
@@ -382,7 +382,7 @@ def _list_parent_packages() -> set[str]:
 
 
 class LegacyModuleFinder:
-    """An import hook for the modules of the three tables, and for their parent packages."""
+    """An import hook that adds legacy names to current modules, and recreates modules that were moved or removed."""
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         package, _, relative = name.partition(".")
@@ -393,6 +393,7 @@ class LegacyModuleFinder:
         if not is_listed and not is_package:
             check_not_from_reference(name)
             return None
+        # If the module still exists, let the regular finders locate it, and wrap its loader.
         for finder in sys.meta_path:
             if isinstance(finder, LegacyModuleFinder) or not hasattr(finder, "find_spec"):
                 continue
@@ -400,11 +401,12 @@ class LegacyModuleFinder:
                 if is_listed and spec.loader is not None:
                     spec.loader = _AdaptingLoader(spec.loader)  # type: ignore[assignment]
                 return spec
+        # The module no longer exists, so create an empty module to hold its legacy names.
         return ModuleSpec(name, _AdaptingLoader(None), is_package=is_package)  # type: ignore[arg-type]  # importlib.abc imports slowly
 
 
 class _AdaptingLoader:
-    """Runs a module's own loader, and then adapts the module. A module that no longer exists has no loader."""
+    """Wraps a module's loader to add legacy names after the import. `loader` is None if the module was removed."""
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader
@@ -416,16 +418,17 @@ class _AdaptingLoader:
         return None if self._loader is None else self._loader.create_module(spec)
 
     def exec_module(self, module: ModuleType) -> None:
-        relative = module.__name__.removeprefix(f"{PACKAGE}.")
-        if relative in MOVED_MODULES:
-            vars(module)["__getattr__"] = partial(_import_moved, MOVED_MODULES[relative])
+        relative_name = module.__name__.removeprefix(f"{PACKAGE}.")
+        if relative_name in MOVED_MODULES:
+            vars(module)["__getattr__"] = partial(_import_moved, MOVED_MODULES[relative_name])
         elif self._loader is None:
-            vars(module)["__all__"] = list(ALIASES.get(relative, ()))
+            vars(module)["__all__"] = list(ALIASES.get(relative_name, ()))
         else:
             self._loader.exec_module(module)
-        if relative in SINGLE_FILE_FAMILIES:
+        if relative_name in SINGLE_FILE_FAMILIES:
+            # The family used to be a package. With a `__path__`, its former submodules can still be imported.
             vars(module).setdefault("__path__", [])
-        if relative in ADAPTERS:
-            adapters, _, function = ADAPTERS[relative].partition(":")
-            getattr(importlib.import_module(f"{PACKAGE}._compat.{adapters}"), function)(module)
+        if relative_name in ADAPTERS:
+            adapter_module, _, function = ADAPTERS[relative_name].partition(":")
+            getattr(importlib.import_module(f"{PACKAGE}._compat.{adapter_module}"), function)(module)
         add_legacy_names(module.__name__)

@@ -11,7 +11,10 @@ from .process import is_own_process
 
 @contextmanager
 def garbage_collection_paused() -> Iterator[None]:
-    """Pause the collector, which takes a sixth of the import of PyTorch and timm. A user's process is left alone."""
+    """Pause garbage collection, which accounts for a sixth of the time that importing PyTorch and timm takes.
+
+    Does nothing when the package is used as a library in the user's process.
+    """
     if not is_own_process() or not gc.isenabled():
         yield
         return
@@ -19,7 +22,7 @@ def garbage_collection_paused() -> Iterator[None]:
     try:
         yield
     finally:
-        # This pair moves the new objects to the oldest generation without scanning them.
+        # Freezing and unfreezing moves all new objects to the oldest generation without scanning them.
         gc.freeze()
         gc.unfreeze()
         gc.enable()

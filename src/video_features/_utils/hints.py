@@ -1,6 +1,7 @@
 """Renders the messages of `messages.py` for the running command, and quotes suggested commands for the shell.
 
-A setting that has several names is called as the user wrote it, and otherwise as that interface's help lists it.
+Some settings have two names, such as `fps` and `extraction_fps`. A message uses the name that the user wrote, or else
+the name that the help shows.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 @dataclass(frozen=True)
 class CommandOptions:
-    """The options that a command's messages may name, such as `--video-root`. None allows every option."""
+    """Formats settings as the command-line options of one command, such as `--video-root`."""
 
-    options: frozenset[str] | None
-    spellings: Mapping[str, str] = field(default_factory=dict)  # see `find_spellings`
+    options: frozenset[str] | None  # the options that the command has; None allows every option
+    spellings: Mapping[str, str] = field(default_factory=dict)  # {setting: the name that the user wrote}
 
     def spell(self, setting: Setting) -> str | None:
         """Return `--tail pad`, `--overwrite` or `--no-audio`, or None if the command has no such option."""
@@ -40,8 +41,8 @@ class CommandOptions:
     def _find_option(self, setting: Setting) -> str | None:
         prefix, dot, name = setting.name.rpartition(".")
         dashes = "--no-" if setting.value is False else "--"
-        listed = ALIASES.get(name, name)
-        for spelling in (self.spellings.get(name, listed), listed, name):
+        name_in_help = ALIASES.get(name, name)
+        for spelling in (self.spellings.get(name, name_in_help), name_in_help, name):
             option = f"{dashes}{prefix}{dot}{spelling.replace('_', '-')}"
             if self.options is None or option in self.options:
                 return option
@@ -50,7 +51,7 @@ class CommandOptions:
 
 @dataclass(frozen=True)
 class ConfigKeys:
-    """Spells settings as config files and `main.py` do: by their own names, unless the user wrote an alias."""
+    """Formats settings as the keys of config files and `main.py`: `extraction_fps`, unless the user wrote `fps`."""
 
     spellings: Mapping[str, str] = field(default_factory=dict)
 
@@ -59,13 +60,13 @@ class ConfigKeys:
 
 
 Interface = CommandOptions | ConfigKeys
-EXTRACT = CommandOptions(None)  # its options are generated from all settings, including plug-ins' settings
-_running: Interface | None = None  # not a ContextVar: the threads of a command report problems too
+EXTRACT = CommandOptions(None)  # `extract` has an option for every setting, including plug-ins' settings
+_running: Interface | None = None  # a global and not a ContextVar, so that the command's other threads see it
 
 
 @contextmanager
 def running_command(options: Interface) -> Iterator[None]:
-    """Make `render` spell settings as the options of a command. Outside any command, they are Python keywords."""
+    """Within the block, make `render` show settings as a command's options instead of as Python keywords."""
     global _running
     previous, _running = _running, options
     try:
@@ -75,7 +76,7 @@ def running_command(options: Interface) -> Iterator[None]:
 
 
 def render(source: str | BaseException, command: Interface | None = None) -> str:
-    """Return a message or an error with its settings spelled for a command, by default the running command."""
+    """Return the text of a message or error, with settings shown as options of `command` or the running command."""
     command = command or _running
     if command is None:
         return str(source)
@@ -83,7 +84,7 @@ def render(source: str | BaseException, command: Interface | None = None) -> str
 
 
 def names_keywords_as_written(function: Function, former_names: Mapping[str, str] | None = None) -> Function:
-    """Make a function's errors say `extraction_fps` to a caller who wrote that, although the keyword is `fps`."""
+    """Decorate a function so that its errors name each setting as the caller did: `fps` or `extraction_fps`."""
 
     @functools.wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:
@@ -100,7 +101,7 @@ def names_keywords_as_written(function: Function, former_names: Mapping[str, str
 def find_keyword_spellings(
     keywords: Mapping[str, Any], former_names: Mapping[str, str] | None = None
 ) -> dict[str, str]:
-    """Return {setting: its name} for the messages of a call with these keywords."""
+    """Return {setting: the name to show in messages}, preferring the names that the caller used in `keywords`."""
     written = list(keywords)
     for value in keywords.values():
         if isinstance(value, Mapping):  # the settings of one feature
@@ -113,7 +114,9 @@ def _respell(message: Message, spellings: Mapping[str, str]) -> Message:
 
 
 def make_plain(result: object, *names: str, spellings: Mapping[str, str] = ALIASES) -> None:
-    """Replace the messages in these attributes with built-in strings, unless a command is yet to render them.
+    """Convert the `Message` objects in the named attributes of `result` to plain strings, in place.
+
+    Does nothing on the command line, where the messages still have to be rendered with option names.
 
     Python users save results with libraries that reject a subclass of `str`, such as PyYAML and `torch.load`.
     """
@@ -133,7 +136,7 @@ def _to_plain(value: Any, spellings: Mapping[str, str]) -> Any:
 
 
 def can_follow(hint: Hint) -> bool:
-    """Return whether `render` would show a hint."""
+    """Return whether the running command has the options that a hint suggests. Always True in the Python API."""
     return _running is None or hint.can_follow(_running.spell)
 
 
@@ -141,7 +144,7 @@ def shell_quote(*words: str) -> str:
     """Join the words of a suggested command, quoted for this system's shell."""
     if sys.platform != "win32":
         return shlex.join(words)
-    # cmd.exe knows no single quotes. Before a double quote, a backslash would escape it.
+    # cmd.exe only supports double quotes. Backslashes before a double quote are doubled, so they do not escape it.
     escaped = (re.sub(r'(\\*)("|$)', _escape_for_windows, word) for word in words)
     return " ".join(word if word == shlex.quote(word) else f'"{word}"' for word in escaped)
 

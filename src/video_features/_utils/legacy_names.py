@@ -26,13 +26,13 @@ def legacy_keywords(
     """Let a function take released keywords.
 
     Args:
-        renamed: {released keyword: current keyword}.
-        removed: {released keyword that has no current one: its default}, for `adapter`.
-        adapter: "module:function" in `_compat`, if renaming is not enough. For a call with a released keyword, it gets
-            the function and the arguments as they were given.
+        renamed: {legacy keyword: current keyword}.
+        removed: {removed keyword: its default}. `adapter` must handle these keywords.
+        adapter: A function in `_compat`, as "module:function", for when renaming is not enough. It handles every call
+            that uses a legacy keyword, and receives the decorated function followed by the unchanged arguments.
     """
     defaults = removed or {}
-    released = {*renamed, *defaults}
+    legacy_names = {*renamed, *defaults}
 
     def decorate(function: Function) -> Function:
         def call_renamed(*arguments: Any, **keywords: Any) -> Any:
@@ -45,7 +45,7 @@ def legacy_keywords(
 
         @functools.wraps(function)
         def call(*arguments: Any, **keywords: Any) -> Any:
-            if released.isdisjoint(keywords):
+            if legacy_names.isdisjoint(keywords):
                 return function(*arguments, **keywords)
             return names_keywords_as_written(call_renamed, renamed)(*arguments, **keywords)
 
@@ -65,13 +65,14 @@ def legacy_fields(
     """Let a dataclass and its subclasses take, read and unpickle fields under their released names.
 
     Args:
-        renamed: {released name: current name}.
-        defaults: The released defaults of keywords that were removed, or that had another default.
-        adapter: "module:function" in `_compat`, which handles the removed keywords. For a call with a released keyword,
-            it gets the constructor, the instance and the renamed arguments.
-        lists_released_names: Whether `dataclasses.fields`, and so `asdict` and pandas, keep seeing the released names.
+        renamed: {legacy name: current name}.
+        defaults: {keyword: its default in earlier releases}, for keywords that were removed or whose default changed.
+        adapter: A function in `_compat`, as "module:function", that handles removed keywords. If a call uses a legacy
+            keyword, the adapter receives the constructor, the instance and the renamed arguments.
+        lists_released_names: Whether `dataclasses.fields` reports the legacy names. This keeps the keys of `asdict` and
+            the columns of a pandas DataFrame unchanged.
     """
-    released = {*renamed, *(defaults or {})}
+    legacy_names = {*renamed, *(defaults or {})}
     rename = _rename_listed_fields if lists_released_names else rename_keywords
 
     def wrap_constructor(owner: Any) -> None:
@@ -79,7 +80,7 @@ def legacy_fields(
 
         @functools.wraps(original)
         def construct(self: Any, *arguments: Any, **keywords: Any) -> None:
-            if released.isdisjoint(keywords):
+            if legacy_names.isdisjoint(keywords):
                 original(self, *arguments, **keywords)
             elif adapter is None:
                 original(self, *arguments, **rename(keywords, renamed))
@@ -90,7 +91,8 @@ def legacy_fields(
         owner.__init__ = construct
 
     def create(owner: Any, *arguments: Any, **keywords: Any) -> Any:
-        # `@dataclass` gives a subclass its own constructor after `__init_subclass__`, so it can only be wrapped here.
+        # `@dataclass` generates a subclass's `__init__` after `__init_subclass__` has run. That constructor is
+        # therefore wrapped here, in `__new__`, when the first instance is created.
         is_generated = "__dataclass_fields__" in vars(owner)
         if is_generated and not hasattr(owner.__init__, "is_adapted"):
             wrap_constructor(owner)
@@ -118,7 +120,11 @@ def _import_adapter(adapter: str) -> Any:
 
 
 def rename_keywords(keywords: Mapping[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
-    """Replace released keywords. They take precedence, as `dataclasses.replace` also passes every current one."""
+    """Rename legacy keywords to their current names.
+
+    If both names are present, the legacy keyword wins, because `dataclasses.replace` adds every current field to the
+    keywords that the user passed.
+    """
     current = {name: value for name, value in keywords.items() if name not in renamed}
     for old, new in renamed.items():
         if keywords.get(old) is not None:
@@ -127,7 +133,7 @@ def rename_keywords(keywords: Mapping[str, Any], renamed: Mapping[str, str]) -> 
 
 
 def add_attribute_aliases(cls: type, renamed: Mapping[str, str]) -> None:
-    """Let each released attribute read and write its current one."""
+    """Add a property for each legacy name in `renamed`, which reads and writes the current attribute."""
     for old, new in renamed.items():
         setattr(cls, old, _forward_attribute(new))
 
@@ -137,6 +143,7 @@ def _forward_attribute(name: str) -> property:
 
 
 def _list_released_names(cls: Any, renamed: Mapping[str, str]) -> None:
+    """Make `dataclasses.fields(cls)` report renamed fields under their legacy names."""
     released_names = {new: old for old, new in renamed.items()}
     fields = list(map(copy.copy, dataclasses.fields(cls)))
     for field in fields:
@@ -145,13 +152,16 @@ def _list_released_names(cls: Any, renamed: Mapping[str, str]) -> None:
 
 
 def _rename_listed_fields(values: Mapping[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
-    """Here a current name takes precedence, as `dataclasses.replace` also passes every released one."""
+    """Rename legacy keywords for a dataclass whose `fields` are reported under their legacy names.
+
+    If both names are present, the current keyword wins, because `dataclasses.replace` adds every legacy field.
+    """
     released = {new: values[old] for old, new in renamed.items() if old in values}
     return released | {name: value for name, value in values.items() if name not in renamed}
 
 
 class _ConstructorSignature:
-    """The `__signature__` of a class and of each of its subclasses."""
+    """A descriptor for `__signature__` that adds the legacy keywords to the constructor of a class or subclass."""
 
     def __init__(self, renamed: Mapping[str, str], defaults: Mapping[str, Any]) -> None:
         self._renamed, self._defaults = renamed, defaults
@@ -162,9 +172,9 @@ class _ConstructorSignature:
 
 
 class _SignatureWithAliases(inspect.Signature):
-    """Binds the released names too, but is printed without them, so that `help()` agrees with the docstring."""
+    """A signature that accepts legacy names but prints without them, so that `help()` agrees with the docstring."""
 
-    current: inspect.Signature | None = None  # None in the result of `replace`
+    current: inspect.Signature | None = None  # the signature to print; None in a copy made by `replace`
 
     def __str__(self) -> str:
         return super().__str__() if self.current is None else str(self.current)
@@ -178,18 +188,23 @@ class _SignatureWithAliases(inspect.Signature):
 def extend_signature(
     signature: inspect.Signature, renamed: Mapping[str, str], defaults: Mapping[str, Any]
 ) -> inspect.Signature:
-    """Put each released name in the place of its current one, which follows as a keyword."""
-    released = {new: old for old, new in renamed.items()}
-    parameters, keywords = {}, {}
+    """Return a signature that also accepts legacy names: `(new)` becomes `(old, *, new=None)`.
+
+    Each entry of `defaults` is added as a keyword-only parameter.
+    """
+    legacy_names = {new: old for old, new in renamed.items()}
+    parameters, added_keywords = {}, {}
     for name, parameter in signature.parameters.items():
-        if name in released:
+        if name in legacy_names:
             default = None if parameter.default is Parameter.empty else parameter.default
-            keywords[name] = parameter.replace(kind=Parameter.KEYWORD_ONLY, default=default)
-            is_keyword = parameter.kind is Parameter.KEYWORD_ONLY
-            parameter = (keywords[name] if is_keyword else parameter).replace(name=released[name])
+            added_keywords[name] = parameter.replace(kind=Parameter.KEYWORD_ONLY, default=default)
+            if parameter.kind is Parameter.KEYWORD_ONLY:  # either name may be passed, so neither is required
+                parameter = parameter.replace(default=default)
+            parameter = parameter.replace(name=legacy_names[name])
         parameters[parameter.name] = parameter
-    keywords |= {name: Parameter(name, Parameter.KEYWORD_ONLY, default=value) for name, value in defaults.items()}
-    ordered = sorted((parameters | keywords).values(), key=lambda parameter: parameter.kind)
+    for name, value in defaults.items():
+        added_keywords[name] = Parameter(name, Parameter.KEYWORD_ONLY, default=value)
+    ordered = sorted((parameters | added_keywords).values(), key=lambda parameter: parameter.kind)
     extended = _SignatureWithAliases(ordered, return_annotation=signature.return_annotation)
     extended.current = getattr(signature, "current", None) or signature
     return extended

@@ -1,4 +1,4 @@
-"""Less logging: a warning that would otherwise repeat for every video, and the warnings of other libraries."""
+"""Helpers that log a warning only once, and that silence the warnings of other libraries."""
 
 import logging
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ def log_once(text: str) -> None:
 
 @contextmanager
 def only_errors_logged(*names: str) -> Iterator[None]:
-    """Raise the level of these loggers within the block. Callers hold a lock, so that blocks do not interleave."""
+    """Set the named loggers to the level ERROR within the block. Not thread-safe: the caller must hold a lock."""
     levels = {name: logging.getLogger(name).level for name in names}
     for name in names:
         logging.getLogger(name).setLevel(logging.ERROR)

@@ -1,4 +1,4 @@
-"""Logging for a diagnosis, and the logging setup that the commands and their worker processes share."""
+"""Debug logging, and the logging setup that the commands and their worker processes share."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def is_verbose() -> bool:
 
 
 def get_record_message(record: logging.LogRecord) -> str:
-    """Like `record.getMessage`, but keeps the hints of a message or an error, also as the argument of a `%s`."""
+    """Like `record.getMessage()`, but keeps the hints of any `Message` or error in the record or its `%s` arguments."""
     if not record.args:
         return to_message(record.msg)
     template = str(record.msg)
@@ -39,14 +39,14 @@ def get_record_message(record: logging.LogRecord) -> str:
 
 
 def log_traceback(log: logging.Logger, title: str, error: BaseException) -> None:
-    """Log an error's traceback at the level DEBUG. Unlike with `exc_info`, no handler sees the secrets of URLs."""
+    """Log an error's traceback at the level DEBUG, without the passwords and tokens that `exc_info` would show."""
     if (error.__traceback__ or error.__cause__) and log.isEnabledFor(logging.DEBUG):
         text = URL_SECRETS.sub("", redact_urls("".join(traceback.format_exception(error))))
         log.debug("%s:\n%s", escape_unprintable(title), text.rstrip())
 
 
 class log_and_ignore:  # lowercase, like `contextlib.suppress`
-    """End a block on one of these errors, and log it at the level DEBUG after `message % arguments`."""
+    """Like `contextlib.suppress(errors)`, but logs `message % arguments` and the error at the level DEBUG."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class log_and_ignore:  # lowercase, like `contextlib.suppress`
 
 @contextmanager
 def warn_if_slow(log: logging.Logger, message: str) -> Iterator[None]:
-    """Log a warning while a block is still running after `SILENT_WAIT_SECONDS`. For waits that may be endless."""
+    """Log a warning as soon as the block has run for `SILENT_WAIT_SECONDS`. Use it around waits that may never end."""
     timer = threading.Timer(SILENT_WAIT_SECONDS, log.warning, [escape_unprintable(message)])
     timer.daemon = True
     timer.start()
@@ -98,11 +98,13 @@ class _OnceToRoot(logging.Handler):
 
 
 def route_hub_logs() -> None:
-    """Report each warning of huggingface_hub once, like our own. Only for a process that this package controls.
+    """Log each warning of huggingface_hub once, through our handlers. Never call this in the user's own process.
 
-    The library prints its warnings itself and also passes them on, and the Hub warns every process without a token.
+    By default, each warning appears twice: the library prints it and also propagates it to the root logger. Warnings
+    are common, because the Hub sends one to every process that has no access token.
     """
     logger = logging.getLogger("huggingface_hub")
     logger.handlers = [_OnceToRoot()]
     logger.propagate = False
-    logger.addHandler = lambda hdlr: None  # type: ignore[method-assign]  # it adds its handler when it is imported
+    # Keep the library from adding its own handler when it is imported later.
+    logger.addHandler = lambda hdlr: None  # type: ignore[method-assign]

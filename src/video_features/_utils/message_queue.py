@@ -1,4 +1,4 @@
-"""`MessageQueue`: a queue for every wait that has a timeout.
+"""`MessageQueue`: a replacement for `queue.SimpleQueue` with reliable timeouts.
 
 Before Python 3.13, `queue.SimpleQueue.get` blocks until the next item if its timeout expires at the wrong moment; in
 3.10, a timeout of 0 is enough. `queue.Queue` is no substitute: a finalizer that puts an item could deadlock it.

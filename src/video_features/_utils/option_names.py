@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from ..messages import ALIASES
 
-# `model` also sets RAFT's own setting for its model.
+# RAFT selects its model with `finetuned_on`, so `model` is an alias of that setting too.
 ALL_ALIASES = {**ALIASES, "finetuned_on": ALIASES["model_name"]}
 
 

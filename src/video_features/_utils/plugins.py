@@ -20,7 +20,7 @@ def find_builtin_modules(package: ModuleType) -> dict[str, str]:
 def with_entry_points(builtin: dict[str, str], group: str) -> dict[str, str]:
     """Add an entry-point group to a {name: import path} mapping.
 
-    A plug-in wins over a built-in of the same name, so an upgrade cannot change what its users' outputs mean.
+    A plug-in overrides a built-in of the same name, so a built-in added in a later release cannot displace it.
     """
     plugins = {point.name: point.module for point in importlib.metadata.entry_points(group=group)}
     return builtin | plugins

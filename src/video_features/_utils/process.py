@@ -1,4 +1,4 @@
-"""This process and its limits: cgroups, CPUs, whether it is a worker of the user's program, and forks."""
+"""Facts about this process: its CPU and cgroup limits, and who started it. Also the hooks that run on a fork."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ def on_fork(
     in_parent: Callable[[], object] = lambda: None,
     in_child: Callable[[], object],
 ) -> None:
-    """Register hooks for every fork. The child has no other threads, so a lock that one of them held stays locked."""
+    """Register hooks that run on every fork, if the platform can fork.
+
+    Use them to reset locks: a lock that another thread held during the fork would stay locked forever in the child.
+    """
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
 
@@ -54,7 +57,7 @@ on_fork(in_child=_leak_inherited_objects)
 
 
 def mark_as_own_process() -> None:
-    """Declare that this package started this process, and decides on its cores and its GPU memory."""
+    """Declare that this package started the process, and may therefore manage its CPU cores and GPU memory."""
     global _owner_pid
     _owner_pid = os.getpid()
 
@@ -85,12 +88,15 @@ def available_cpus(root: Path = Path("/")) -> int:
 
 
 def cpu_quota(root: Path = Path("/")) -> int | None:
-    """Return the cgroup's CPU limit, rounded up, or None. `docker --cpus` and Kubernetes set it, not the affinity."""
+    """Return the cgroup's limit in CPUs, rounded up, or None if there is no limit.
+
+    `docker --cpus` and Kubernetes set this limit, which the CPU affinity does not reflect.
+    """
     quotas = []
     for folder in iter_cgroup_folders("cpu", root):
         with log_and_ignore((OSError, ValueError), log, "No CPU limit in %s", folder), suppress(FileNotFoundError):
             if (folder / "cpu.max").exists():
-                text = (folder / "cpu.max").read_bytes().replace(b"max", b"-1")  # no limit, as in v1
+                text = (folder / "cpu.max").read_bytes().replace(b"max", b"-1")  # cgroup v2 writes "max" for no limit
                 quota, period = map(int, text.split())
             else:
                 quota = int((folder / "cpu.cfs_quota_us").read_bytes())  # -1 for no limit
@@ -110,7 +116,8 @@ def iter_cgroup_folders(controller: str, root: Path) -> Iterator[Path]:
         _, controllers, group = line.split(":", 2)
         if controllers and controller not in controllers.split(","):
             continue
-        # v2 names no controllers. v1 may mount several together, as `cpu,cpuacct`, usually with a link for each.
+        # A cgroup v2 line lists no controllers. cgroup v1 may mount several controllers in one folder, such as
+        # `cpu,cpuacct`, usually with a symlink for each controller.
         mounts = {controllers, controller} if controllers else {""}
         group_path = Path(group.lstrip("/"))
         for mount in mounts:

@@ -13,12 +13,12 @@ from .signals import POLL_SECONDS
 
 T = TypeVar("T")
 
-# Long enough for a camera's next frame, so that the caller can release the camera afterward.
+# How long `stop` waits for the thread. A camera delivers its next frame in this time, and can then be released.
 STOP_TIMEOUT_SECONDS = 0.25
 
 
 class ReadAhead(Generic[T]):
-    """Holds at most `limit` items. An exception of the iterator is raised after the items before it."""
+    """Prefetches up to `limit` items. If the iterator raises, the consumer gets all earlier items before the error."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -34,21 +34,25 @@ class ReadAhead(Generic[T]):
         run = contextvars.copy_context().run
         threading.Thread(target=run, args=(self._fill, iterator), name="read-ahead", daemon=True).start()
         while True:
+            # Check this before waiting, so that an item that arrives just before the end is not lost.
             has_ended = self._ended.done()
-            if self.has_next(POLL_SECONDS):  # on Windows, Ctrl-C does not end a wait
+            if self.has_next(POLL_SECONDS):  # poll, because Ctrl-C does not interrupt a wait on Windows
                 yield self._pop()
             elif has_ended:
-                self._ended.result()
+                self._ended.result()  # raises the iterator's exception, if any
                 return
 
     def has_next(self, timeout_seconds: float) -> bool:
-        """Return whether an item is there, or arrives in this time."""
+        """Wait up to `timeout_seconds` for an item, and return whether one is available."""
         with self._changed:
             self._changed.wait_for(lambda: self._items or self._ended.done(), timeout_seconds)
             return bool(self._items)
 
     def stop(self, release: Callable[[], object]) -> None:
-        """Stop reading. `release` is called once the iterator is not in use, which is later if it blocks."""
+        """Stop reading, and call `release` when the thread has finished with the iterator.
+
+        If the iterator is blocked, this method returns first, and the thread calls `release` later.
+        """
         with self._changed:
             self._is_stopped = True
             self._items.clear()
@@ -60,7 +64,8 @@ class ReadAhead(Generic[T]):
 
     def _pop(self) -> T:
         with self._changed:
-            if len(self._items) <= self._limit // 2:  # waking the thread for each item would cost more than the item
+            # Wake the thread only when the buffer is half empty, because a wakeup for every item is slow.
+            if len(self._items) <= self._limit // 2:
                 self._changed.notify_all()
             return self._items.popleft()
 

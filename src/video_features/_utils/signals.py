@@ -52,8 +52,8 @@ def _exit(*_: object) -> None:
 def signals_blocked(*, always: bool = False) -> Iterator[None]:
     """Defer SIGINT and SIGTERM in this thread until the end of the block, where the platform supports it.
 
-    Child processes inherit the mask until they call `unblock_signals`. After `exit_on_interrupt`, signals are only
-    blocked with `always`, which is needed for starting a process.
+    Child processes inherit the signal mask until they call `unblock_signals`. While `exit_on_interrupt` is in effect,
+    nothing is blocked by default. Pass `always=True` around the start of a child process, which needs the mask anyway.
     """
     exits_immediately = signal.getsignal(signal.SIGTERM) is _exit and not always
     if not hasattr(signal, "pthread_sigmask") or exits_immediately:
@@ -93,7 +93,8 @@ def raise_if_stopped() -> None:
 def wait_for_result(future: Future[T]) -> T:
     """Like `future.result()`, but raises KeyboardInterrupt if this thread is canceled while waiting."""
     raise_if_stopped()
-    if _this_thread.is_stopping is not None or sys.platform == "win32":  # there, Ctrl-C does not end a wait
+    # Poll if this thread can be canceled, and on Windows, where Ctrl-C does not interrupt a wait.
+    if _this_thread.is_stopping is not None or sys.platform == "win32":
         while not future.done() and not wait([future], POLL_SECONDS).done:
             raise_if_stopped()
     return future.result()

@@ -1,4 +1,4 @@
-"""Tables for terminals and notebooks: aligned text, HTML, and the shortening of long ones."""
+"""Formats tables as aligned text for terminals and as HTML for notebooks, and shortens long tables."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def format_html_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> 
 
 
 def escape_html(text: str) -> str:
-    """Escape the content of an element. Notebooks would typeset what is between two `$` of one element as math."""
+    """Escape text for HTML. Each `$` gets its own element, so that notebooks do not render `$…$` as math."""
     return html.escape(escape_unprintable(text)).replace("$", "<span>$</span>")
 
 

@@ -34,7 +34,8 @@ LINE_WIDTH = 110
 def read_config(file: str, where: str) -> dict[str, Any]:
     """Read a YAML file into a flat dict: `weights: {rgb: a.pt}` becomes `{"weights.rgb": "a.pt"}`.
 
-    Values are strings, lists or None (see `yaml_loader`). Errors are SettingsError and start with `where`.
+    Values are strings, lists or None (see `yaml_loader`). An invalid file raises SettingsError, whose message starts
+    with `where`, a description of the file.
     """
     import yaml
 
@@ -65,7 +66,7 @@ def read_config(file: str, where: str) -> dict[str, Any]:
 
 
 def _describe_yaml_error(error: Exception) -> str:
-    """Return the position and the cause, without PyYAML's excerpt of the file, which may contain a password."""
+    """Return the position and cause of an error. PyYAML's own message quotes the file, which may hold a password."""
     mark, problem = getattr(error, "problem_mark", None), getattr(error, "problem", None)
     return f"line {mark.line + 1}, column {mark.column + 1}: {problem}" if mark and problem else one_line_message(error)
 
@@ -76,11 +77,11 @@ def _duplicate_keys(node: Any, name: str = "") -> Iterator[str]:
         return
     seen = set[str]()
     for key, value in node.value:
-        inner = f"{name}{key.value}"
-        if inner in seen:
-            yield inner
-        seen.add(inner)
-        yield from _duplicate_keys(value, f"{inner}.")
+        dotted_key = f"{name}{key.value}"
+        if dotted_key in seen:
+            yield dotted_key
+        seen.add(dotted_key)
+        yield from _duplicate_keys(value, f"{dotted_key}.")
 
 
 def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
@@ -95,9 +96,10 @@ def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
 
 
 def split_setting_name(key: str, names: Iterable[str]) -> tuple[str, str]:
-    """Split `clip.batch_size` into the extractor that it addresses, or "" if it is none of `names`, and the setting.
+    """Split a key such as `clip.batch_size` into an extractor's name and a setting's name.
 
-    Names may contain dots, so the longest one counts: `resnet18.a1_in1k.layer` does not address `resnet18`.
+    The extractor is "" if the key starts with none of `names`. Extractor names may contain dots, so the longest match
+    wins: `resnet18.a1_in1k.layer` belongs to `resnet18.a1_in1k`, not to `resnet18`.
     """
     name = max((name for name in names if key.startswith(f"{name}.")), key=len, default="")
     if not name:
@@ -146,7 +148,10 @@ def render_config_template(
 def _template_lines(
     cls: type, field: dataclasses.Field[Any], default: Any, *, indent: str, value: Any = None
 ) -> Iterator[str]:
-    """Yield a setting's help and choices as comments, then its `value`, or else its default, commented out."""
+    """Yield the lines for one setting: its help, its choices and its `value`.
+
+    If `value` is None, the last line shows the default, commented out.
+    """
     yield ""
     prefix = f"{indent}# "
     help = render(field.metadata["help"], ConfigKeys())
@@ -179,9 +184,10 @@ class ConfigSnapshot:
     `SAVED_RUN_SETTINGS`. Paths are absolute, and URLs are redacted.
 
     Args:
-        by_name: The settings of each extractor, by a name that selects it from any directory.
-        features: The features that the file is named after. By default, these names.
-        left_to_fast: For each name, the settings to omit, so that `fast` chooses them again on the next machine.
+        by_name: {extractor name: its settings}. The names must not depend on the working directory.
+        features: The feature names to put into the file name. By default, the keys of `by_name`.
+        left_to_fast: {extractor name: the settings that `--fast` chose}. They are not saved, so that `--fast` can
+            choose other values on another machine.
 
     Attributes:
         name: The file name. Equal settings produce the same name and content.
@@ -216,11 +222,14 @@ class ConfigSnapshot:
 
 
 def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
+    """Return whether a feature setting belongs in the saved config file."""
     value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
     if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:
-        return bool(value != field.default)  # a resumed run keeps the file that an earlier release has saved
+        # Saving a new setting's default would change the config's file name, which contains a hash. Resuming the run of
+        # an older release would then write a second file.
+        return bool(value != field.default)
     return bool(field.metadata["changes_values"]) or value != field.default
 
 
@@ -230,7 +239,8 @@ def _to_yaml_section(settings: Any, omitted: Collection[str]) -> dict[str, Any]:
     for field in dataclasses.fields(settings):
         value = getattr(settings, field.name)
         if isinstance(value, CheckpointDefault) and settings.weights:
-            continue  # in the file, this default would count as the user's choice
+            # Once saved, this default would look like the user's choice and override the checkpoint's value.
+            continue
         if _is_saved(settings, field) and field.name not in omitted:
             section[field.name] = _to_yaml_value(value)
     return section
@@ -243,7 +253,7 @@ def _to_yaml_value(value: Any) -> Any:
     if isinstance(value, FastFlag):
         return True
     if isinstance(value, Mapping):
-        if list(value) == [""]:  # one file for all parts
+        if list(value) == [""]:  # a single checkpoint, saved as a plain path
             return _to_yaml_value(value[""])
         return {str(key): _to_yaml_value(item) for key, item in value.items()}
     if isinstance(value, (tuple, list)):

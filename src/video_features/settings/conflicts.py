@@ -13,7 +13,7 @@ STEPS = ("every", "steps")
 
 @dataclass(frozen=True)
 class Rule:
-    """Applies if one of `names` is set."""
+    """A relation between two groups of settings. The rule applies if any setting in `names` is set."""
 
     names: tuple[str, ...]
     others: tuple[str, ...]
@@ -21,22 +21,25 @@ class Rule:
 
 @dataclass(frozen=True)
 class Excludes(Rule):
-    """None of `others` may be set."""
+    """A setting in `names` cannot be combined with any setting in `others`."""
 
-    both_choose: str
+    both_choose: str  # what both settings control, for the error message
     only_for_clips: bool = False
 
 
 @dataclass(frozen=True)
 class Needs(Rule):
-    """One of `others` must be set."""
+    """A setting in `names` requires at least one setting in `others`."""
 
     cause: str
     hint: Hint
 
 
 class Replaces(Rule):
-    """`others` have no effect. Their defaults and a recipe's values yield, but the user may not give them."""
+    """A setting in `names` disables the settings in `others`.
+
+    Their defaults and values from a recipe are ignored. Passing one of them explicitly is an error.
+    """
 
 
 CONFLICTS = (
@@ -59,7 +62,10 @@ CONFLICTS = (
 
 
 def check_conflicts(settings: object, *, has_clips: bool = False) -> None:
-    """Raise SettingsError for a combination that `CONFLICTS` rules out. `has_clips` is known once a model is built."""
+    """Raise SettingsError for a combination of settings that `CONFLICTS` forbids.
+
+    `has_clips` says that the model takes clips, which is only known after the model is built.
+    """
     for rule in CONFLICTS:
         name = _find_set(settings, rule.names)
         if name is None:
@@ -74,7 +80,7 @@ def check_conflicts(settings: object, *, has_clips: bool = False) -> None:
 
 
 def list_replaced(name: str) -> list[str]:
-    """Return the settings that have no effect beside this one."""
+    """Return the settings that have no effect when the setting `name` is set."""
     return [other for rule in CONFLICTS if isinstance(rule, Replaces) and name in rule.names for other in rule.others]
 
 
@@ -89,4 +95,5 @@ def find_replacements(settings: object) -> dict[str, Setting]:
 
 
 def _find_set(settings: object, names: tuple[str, ...]) -> Setting | None:
+    """Return the first of the named settings that differs from its default, or None."""
     return next((Setting(name) for name in names if is_set(settings, name)), None)

@@ -26,7 +26,7 @@ PRECISIONS = get_args(Precision)
 DEFAULT_METAVAR = "VALUE"
 
 Reduction = Literal["mean", "middle"]
-# {value of `per`: the default of `segments`, and how a segment's embeddings become one}
+# {value of `--per`: (the `--segments` that it implies, how the embeddings of a segment are pooled)}
 PER_MEANINGS: dict[str, tuple[str | None, Reduction]] = {
     "shot": ("shots", "mean"),
     "shot-middle": ("shots", "middle"),
@@ -35,7 +35,7 @@ PER_MEANINGS: dict[str, tuple[str | None, Reduction]] = {
     "video": (None, "mean"),
 }
 
-# Users may write both with commas and without brackets.
+# List types that users may write without brackets, as in `4,8,12`.
 LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
 ModuleNames = NewType("ModuleNames", tuple[str, ...])
 
@@ -67,12 +67,12 @@ def setting(
         names_model: Whether the value is the name of one of the family's models. Implied for `model_name`.
         parts: The allowed keys of a setting that holds several files (`dict[str, Path]`). Users pass each file as
             `name.key`.
-        main_part: The key of a file that is passed as plain `name`.
+        main_part: The key in `parts` to assume when the user passes a file as `name` instead of `name.key`.
         changes_model: Whether the setting affects the model that is built. False if it only affects the input.
         is_recorded_by_default: If False, the default value is left out of the metadata, so that outputs that predate
             the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
-        group: For the settings of the base classes: what they control.
+        group: The category of the setting, such as `Group.SPEED`. Only the package's own base classes need it.
     """
     metadata = {
         "help": help,
@@ -199,17 +199,21 @@ class FeatureSettings:
     )
 
     def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
-        """Remove the inherited settings `without`: in a run with several features, they only apply to the others."""
+        """Remove the inherited settings that `without` names from the subclass.
+
+        In a run with several features, a removed setting still applies to the other features.
+        """
         super().__init_subclass__(**keywords)
         keep_own_names(cls)
         for name in without:
+            # A dataclass does not treat a ClassVar as a field.
             cls.__annotations__.setdefault(name, ClassVar[Any])
 
     def __post_init__(self) -> None:
         check_bounds(self)
         check_choices(self)
         for name in ("every", "window"):
-            if is_set(self, name):  # equal lengths are saved in one spelling
+            if is_set(self, name):  # normalize, so that "1.0s" and "1s" are saved alike
                 object.__setattr__(self, name, str(parse_length(name, getattr(self, name))))
         check_conflicts(self)
         _check_segmentation(self)
@@ -221,6 +225,7 @@ class FeatureSettings:
 
 
 def _check_segmentation(settings: FeatureSettings) -> None:
+    """Raise SettingsError if `per`, `segments` and `preview` contradict each other."""
     segments, reduction = get_segmentation_settings(settings)
     per = get_shared(settings, "per")
     lacks_sentences = per in ("sentence", "sentence-middle") and segments != "sentences"
@@ -239,17 +244,20 @@ def is_fast(settings: FeatureSettings) -> bool:
 
 
 class CheckpointDefault(float):
-    """A default that the user's `weights` may change. The same number, given explicitly, is a plain float."""
+    """Marks a default value that the user's checkpoint may override. Values that the user passes are plain floats."""
 
 
 class FastFlag(int):
-    """A true `fast` that knows which settings the user has given. They are kept, even if they equal their defaults."""
+    """The value of `fast=True`, along with the names of the settings that the user passed explicitly.
+
+    `fast` does not change these settings, even if they equal their defaults.
+    """
 
     given: frozenset[str] = frozenset()
 
 
 def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> FeatureSettings:
-    """Return settings in which `fast`, if it is on, leaves the named ones alone."""
+    """Return settings in which `fast` will not override the settings named in `given`."""
     if not is_fast(settings):
         return settings
     flag = FastFlag(True)
@@ -258,7 +266,10 @@ def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> Feat
 
 
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, Reduction | None]:
-    """Return `segments`, and how `per` pools each of them. Without segments, it pools all that is read."""
+    """Return how videos are segmented, and how the embeddings of each segment are pooled.
+
+    For example, `per="shot"` gives ("shots", "mean"), and `per="video"` gives (None, "mean").
+    """
     implied, reduction = PER_MEANINGS.get(get_shared(settings, "per"), (None, None))
     return get_shared(settings, "segments") or implied, reduction
 

@@ -16,13 +16,13 @@ MIN_SECONDS = Fraction(1, 1000)
 
 @dataclass(frozen=True)
 class Length:
-    """A number of seconds, or of the source's frames."""
+    """A duration, in seconds or in frames of the source video."""
 
     amount: Fraction
     in_frames: bool = False
 
     def __str__(self) -> str:
-        """Return one spelling for equal lengths, so that 1.0s resumes a run with 1s."""
+        """Return a canonical form, so that a run with `1.0s` can resume a run with `1s`."""
         if self.in_frames:
             return f"{self.amount}f"
         decimal = str(float(self.amount)).removesuffix(".0")
@@ -37,6 +37,6 @@ def parse_length(name: str, value: object) -> Length:
         return Length(Fraction(frames[1]), in_frames=True)
     seconds = SECONDS_PATTERN.fullmatch(text)
     if seconds and Fraction(seconds[1]) >= MIN_SECONDS:
-        return Length(Fraction(seconds[1]).limit_denominator())  # a formatted float, such as 1 / 3, becomes exact
+        return Length(Fraction(seconds[1]).limit_denominator())  # 0.3333333333333333 becomes exactly 1/3
     expected = "seconds from 0.001s on, such as 1.5s or 1/3s, or whole frames, such as 16f"
     raise SettingsError(Message("{} must be {}, got {}", Setting(name), expected, short_repr(value)))

@@ -36,7 +36,7 @@ class ByteSize(int):
 
 
 def _means_none(value: Any, target: Any) -> bool:
-    """Return whether a value is None or a word for it, such as `null`. For a string setting, quotes keep the word."""
+    """Return whether a value is None, `null` or `none`. For a string setting, a quoted "null" is ordinary text."""
     if not isinstance(value, str):
         return value is None
     if isinstance(value, QuotedString) and target in STRING_TYPES:
@@ -50,17 +50,18 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
     The type alone decides how a string is read: "5" is 5 for an int, "null" is None for an optional type, and "12:30"
     is a string, a folder or 750 seconds. Choices are checked later, by the settings class.
     """
-    options = tuple(map(type, literal_values(annotation))) or union_members(annotation)
+    # For a Literal, take the types of its values: `Literal[1, 2]` is parsed as an int.
+    allowed_types = tuple(map(type, literal_values(annotation))) or union_members(annotation)
     if isinstance(value, str):
         check_not_empty(name, value)
         if "\0" in value:
             raise SettingsError(Message("{} contains a NUL character: {}", name, short_repr(value)))
-    if Path in options and str in options:
+    if Path in allowed_types and str in allowed_types:
         target: Any = Location
     else:
-        target = next(option for option in options if option is not type(None))
+        target = next(allowed for allowed in allowed_types if allowed is not type(None))
     if _means_none(value, target):
-        if type(None) in options:
+        if type(None) in allowed_types:
             return None
         raise SettingsError(Message("{} needs a value", name))
     if target not in _CONVERTERS:
@@ -168,7 +169,7 @@ def _to_items(value: Any) -> Iterable[Any]:
 
 def list_item_to_str(item: Any) -> str:
     """Convert a list item to a string. Raises ValueError for None, containers and booleans (an unquoted YAML `yes`)."""
-    if isinstance(item, RawMapping) and item.text:  # note: a dog
+    if isinstance(item, RawMapping) and item.text:  # YAML has read a prompt such as `note: a dog` as a mapping
         return item.text
     if item is None or isinstance(item, (bool, Mapping, list, tuple)):
         raise ValueError
@@ -191,7 +192,7 @@ def parse_list(text: str) -> list[Any]:
 
 
 def _to_words(value: Any) -> tuple[str, ...]:
-    """Parse a list whose items have no commas, so that "4,8,12" and a single number are lists too."""
+    """Parse a list that needs no brackets: "[4, 8]", "4,8" and 4 are all valid. Items cannot contain commas."""
     if not isinstance(value, Iterable):
         value = [value]
     if isinstance(value, str) and not value.lstrip().startswith("["):
@@ -203,7 +204,8 @@ def _to_words(value: Any) -> tuple[str, ...]:
 
 
 def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
-    if convert is _to_int and str(value).isdigit():  # more likely a count than a list of one index
+    # Reject a bare number: `crops: 5` more likely means five crops than the list [5].
+    if convert is _to_int and str(value).isdigit():
         raise ValueError
     return tuple(map(convert, _to_words(value)))
 
@@ -294,7 +296,10 @@ def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
 
 
 def _add_file(files: dict[str, Path], field: str, part: str, path: Path) -> None:
-    """Add the file of one part, such as `weights.rgb`, unless that part has a file. The part "" means all parts."""
+    """Add the path of one part of a setting, such as `weights.rgb`, to `files`.
+
+    The part "" stands for a single file that holds all parts. Raises SettingsError if a part would get two files.
+    """
     covers_all_parts = part == "" or "" in files
     if part in files or (files and covers_all_parts):
         named_part = part or next(iter(files)) or "PART"
@@ -318,7 +323,8 @@ def parse_settings(
     """
     names = get_setting_names(cls)
     hints = get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
-    main_parts = {  # {setting that holds several files: the part that its bare name means}
+    # For each setting that holds several files: the part to assume for plain `weights`, without `.rgb`.
+    main_parts = {
         field.name: field.metadata["main_part"]
         for field in dataclasses.fields(cls)  # type: ignore[arg-type]
         if _parts(field)

@@ -1,4 +1,4 @@
-"""The settings that choose frames and time steps for any model, and the settings that they replace."""
+"""The settings that choose frames and time steps, and checks for settings that they make redundant."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 class SamplingChoices:
     """The shared settings that samplers read, parsed."""
 
-    fps: float | None  # None with `keyframes`, where it only sets the minimum gap
+    fps: float | None  # None with `keyframes`, where the frame rate only sets the minimum gap between frames
     total: int | None
     frame_step: int | None
     sampling: str
@@ -52,23 +52,29 @@ class SamplingChoices:
 
     @property
     def spreads_clips(self) -> bool:
-        """Whether a clip model's frames are spread over a window of the user's, instead of following its frame rate."""
+        """Whether a clip's frames are spread evenly over a time window, instead of sampled at a frame rate."""
         return self.window is not None or self.steps is not None
 
 
 def list_unused_settings(settings: FeatureSettings) -> list[str]:
-    """Return the settings that others have replaced. They are not saved with the outputs."""
+    """Return the settings that another setting disables, as `every` disables `step_size`.
+
+    Unused settings are not saved with the outputs.
+    """
     return [*find_replacements(settings), *_list_unused_rates(settings)]
 
 
 def check_given_settings(settings: FeatureSettings, given: Collection[str], owner: str) -> None:
-    """Raise SettingsError if the user has given both a setting and its replacement. A default simply yields."""
+    """Raise SettingsError if the user passed a setting that another setting disables.
+
+    `given` names the settings that were passed explicitly, and `owner` names the feature.
+    """
     for name, replacement in find_replacements(settings).items():
         if name in given:
             cause = Message("{} takes the place of {}", replacement, Setting(name))
             raise SettingsError(cause, hints=["give only one of them"])
     for name in _list_unused_rates(settings):
-        if name in given:  # not an error, as it may be meant for a frame model of the same run
+        if name in given:  # only warn, because the rate may be meant for another model of the run
             hint = Hint("{stack_size} sets their number")
             log.warning(
                 Message("{} ignores {}, as it spreads its frames over each window", owner, Setting(name), hints=[hint])
@@ -76,7 +82,10 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
 
 
 def explain_missing_setting(name: str, feature: str, option: str | None = None) -> Message | None:
-    """Return why a feature lacks a shared setting, or its `option`. None if its group has no common reason."""
+    """Return a message that says why `feature` does not have the setting `name`, or None if no reason is known.
+
+    If `option` is given, the message uses it in place of the setting's name.
+    """
     group = get_group(name)
     if group is Group.SKIPPING:
         reason = f"applies only to models that embed single frames, such as clip, and not to {feature}"
@@ -92,7 +101,8 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
 
 
 def _list_unused_rates(settings: FeatureSettings) -> list[str]:
-    # In a model that also takes audio, the frame rate sets the length of that.
+    """Return the frame rate settings that a clip model ignores when its frames are spread over a time window."""
+    # An audio-visual model still uses the frame rate, which determines the length of its audio input.
     is_clip_model = isinstance(settings, ClipSettings) and not isinstance(settings, AudioSettings)
     if not is_clip_model or not SamplingChoices.from_settings(settings).spreads_clips:
         return []

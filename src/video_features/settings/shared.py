@@ -1,8 +1,9 @@
-"""The settings that model families share, and the one rule that tells them from a plug-in's own.
+"""The settings that all model families inherit, and how they are told apart from a plug-in's own settings.
 
-A shared setting is a field of a `@shared_settings` class, and has a `Group`. A plug-in may be older than such a
-setting, and use its name for something else. So a name that a family declares, in any of its bases, belongs to that
-family, and the shared setting keeps its default. `get_shared` reads a setting by this rule.
+A shared setting is a field of a base class decorated with `@shared_settings`. A plug-in may predate a shared setting,
+such as `window`, and use that name for something else. If a family or one of its mixins declares such a name, the value
+belongs to the family, and this package uses the shared setting's default. Always read shared settings with
+`get_shared`, which applies this rule.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ Class = TypeVar("Class", bound=type[Any])
 
 
 class Group(Enum):
-    """What a shared setting controls. Code that concerns several settings names their group."""
+    """The category of a shared setting. Code can select all settings of a category instead of listing their names."""
 
     WEIGHTS = auto()
     LAYERS = auto()  # which output of the model is saved
@@ -29,17 +30,18 @@ class Group(Enum):
     SEGMENTS = auto()
     REGION = auto()  # which region of the frame is used
     SIZE = auto()
-    PIXELS = auto()  # what happens to a sampled frame
-    RENDERING = auto()  # how a frame looks, also to the shot detector
+    PIXELS = auto()  # how a sampled frame is padded, resized and normalized
+    RENDERING = auto()  # how decoded pixels become an RGB image; also affects shot detection
     DECODING = auto()
     STORAGE = auto()
     SPEED = auto()
 
 
-SAMPLING_GROUPS = (Group.FRAMES, Group.PIXELS, Group.STEPS)  # a feature that needs the video as it is has none of these
+# Features that need every frame unmodified do not have the settings of these groups.
+SAMPLING_GROUPS = (Group.FRAMES, Group.PIXELS, Group.STEPS)
 
-# Released plug-ins and commands depend on the two tables below. A new setting belongs in neither.
-# A family that declares one of these again only changes its default or its help.
+# The two tables below keep existing plug-ins and commands working. Do not add new settings to either table.
+# {base class: settings that stay shared when a family redeclares them, for another default or help text}
 REDECLARABLE: dict[str, tuple[str, ...]] = {
     "FeatureSettings": ("weights", "batch_size", "runtime", "precision", "tf32", "dtype"),
     "AudioSettings": ("audio_stream", "channels"),
@@ -60,7 +62,8 @@ REDECLARABLE: dict[str, tuple[str, ...]] = {
     "ClipSettings": ("stack_size", "step_size", "tail"),
     "FirstClipSettings": ("first_clip",),
 }
-# Like the settings above, these are in every saved config, and apply to all features of a run.
+# {base class: other settings that earlier releases had}. Like the settings in `REDECLARABLE`, they are written to every
+# saved config, and apply to all features of a run.
 ESTABLISHED: dict[str, tuple[str, ...]] = {
     "FeatureSettings": ("fast", "segments", "per"),
     "VisualSettings": ("tone_map", "bit_depth", "background", "container_crop"),
@@ -92,7 +95,10 @@ def get_group(name: str) -> Group | None:
 
 
 def is_shared(settings: Any, name: str) -> bool:
-    """Return whether a settings object or class has the shared setting. A family's own setting does not count."""
+    """Return whether a settings object or class inherits the shared setting `name`.
+
+    Returns False if the family uses the same name for a setting of its own.
+    """
     base = _find_base(settings, name)
     if base is None:
         return False
@@ -110,17 +116,18 @@ def is_set(settings: Any, name: str) -> bool:
 
 
 def keep_own_names(cls: type[Any]) -> None:
-    """Make a new subclass prefer its family's settings, constants and methods to shared settings of the same names.
+    """Let a family's own settings, constants and methods override shared settings of the same name in `cls`.
 
     `@dataclass` takes each field from the first base that has it, so in `Settings(FrameSettings, Mixin)`, the shared
     setting would win. To prevent that, the mixin's member is declared again in the subclass.
     """
-    for name, shared in _declarations.items():
+    for name, shared_classes in _declarations.items():
         base = _find_base(cls, name)
-        owner = next((other for other in cls.__mro__ if name in vars(other) and other not in shared), None)
+        owner = next((other for other in cls.__mro__ if name in vars(other) and other not in shared_classes), None)
         if base is None or owner is None or _is_listed(REDECLARABLE, base, name):
             continue
         if owner is cls:
+            # Without an annotation, `@dataclass` would inherit the shared field and hide the class's attribute.
             cls.__annotations__.setdefault(name, ClassVar[Any])
         else:
             _redeclare(cls, name, owner)
@@ -149,7 +156,10 @@ def is_shadowed(settings: Any, name: str) -> bool:
 
 
 def is_recent(settings: Any, name: str) -> bool:
-    """Return whether a shared setting may be newer than a user's command or saved config, which it must not change."""
+    """Return whether a shared setting was added after the settings in `REDECLARABLE` and `ESTABLISHED`.
+
+    Users' commands and saved configs may predate such a setting, and must keep their meaning.
+    """
     base = _find_base(settings, name)
     return base is not None and not _is_listed(REDECLARABLE, base, name) and not _is_listed(ESTABLISHED, base, name)
 

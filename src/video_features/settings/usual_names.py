@@ -1,4 +1,4 @@
-"""Explains a name that is no setting: a typo, or the name that other tools have for one of ours."""
+"""Error messages for unknown settings: typos, and names from other tools, such as `num_frames`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from ..errors import short_repr
 from ..messages import ALIASES, Hint, Message, Setting, either, join_messages
 from .validation import find_close_names, unknown_name_message
 
-Advice = Mapping[str, tuple[Hint, ...]]  # {names, separated by spaces: alternatives}
+Advice = Mapping[str, tuple[Hint, ...]]  # {unknown names, separated by spaces: what to write instead}
 
 TIME_RANGE_NAMES = "start end start_time end_time start_seconds end_seconds duration ss"
-# For these, the closest spelling would be the wrong advice, or there is none.
+# Names that are common in other tools. Suggesting the setting with the closest spelling would not help here.
 USUAL_NAMES: Advice = {
     "frame_rate framerate rate sample_fps target_fps": either(
         Hint("use {extraction_fps} for the frames sampled per second")
@@ -32,7 +32,7 @@ USUAL_NAMES: Advice = {
     ),
     "resume skip_existing": either("remove it, as finished videos are always skipped"),
 }
-# Python has a function or a class for these.
+# Names that are not keywords in the Python API, because a separate function or class does the job.
 PYTHON_ADVICE: Advice = {
     TIME_RANGE_NAMES: either(
         "a time range belongs to the video: pass Video(path, start_seconds=1, end_seconds=3) in place of its path"
@@ -43,7 +43,11 @@ PYTHON_ADVICE: Advice = {
 
 
 def find_advice(name: str, settings: Collection[str], further: Advice) -> Message | None:
-    """Return what to write in place of `name`, if it is a usual name and the advice needs only these settings."""
+    """Return what to write instead of the unknown setting `name`, or None if there is no advice.
+
+    The advice comes from `USUAL_NAMES` and `further`. A hint is left out if it suggests a setting that is not among the
+    available `settings`.
+    """
     for names, hints in {**USUAL_NAMES, **further}.items():
         usable = [hint for hint in hints if Message("{}", hint).setting_names <= set(settings)]
         if name in names.split() and usable:
@@ -52,16 +56,19 @@ def find_advice(name: str, settings: Collection[str], further: Advice) -> Messag
 
 
 def unknown_setting_message(owner: str, name: str, known: Collection[str], further: Advice, *, see: str) -> str:
-    """Return the error message for a keyword or a config key that `owner` lacks. See `unknown_name_message`."""
-    if name in ALIASES:  # it may have been written as its alias
+    """Return the error message for an unknown keyword or config key, with a suggestion from `known` if possible."""
+    if name in ALIASES:  # `Setting` shows the name as the user wrote it: `fps` or `extraction_fps`
         cause = Message("unknown setting of {} '{}'", owner, Setting(name))
     else:
         cause = Message("unknown setting of {} {}", owner, short_repr(name))
     advice = find_advice(name, known, further)
     if advice is not None:
         return Message("{}: {}", cause, advice)
-    if name in ALIASES:  # no typo
-        return Message("{}", cause, hints=[either("remove it", *([f"see `{see}`"] if see else []))])
+    if name in ALIASES:  # a valid setting of other features, so do not look for a typo
+        alternatives = ["remove it"]
+        if see:
+            alternatives.append(f"see `{see}`")
+        return Message("{}", cause, hints=[either(*alternatives)])
     close = find_close_names(name, list(known))
     if close:
         return Message("{}: did you mean {}?", cause, join_messages(" or ", map(Setting, close)))

@@ -45,18 +45,21 @@ class Bounds:
     why: str
 
 
-# A lower rate would round to the fraction 0.
+# Frame rates are converted to fractions, and a rate far below this minimum would be rounded to 0.
 FPS_BOUNDS = Bounds(0.00001, 10_000, "from one frame a day to the rate of high-speed cameras")
 EXTRACTION_TOTAL_BOUNDS = Bounds(1, 1_000_000, "a million frames are 11 hours at 25 fps; omit it to use every frame")
 BATCH_SIZE_BOUNDS = Bounds(1, 65_536, "a batch must fit in memory")
-# Over an hour at 25 fps. `memory_limit` usually allows far fewer frames.
+# The maximum is over an hour at 25 fps. `memory_limit` usually allows far fewer frames.
 STACK_SIZE_BOUNDS = Bounds(1, 100_000, "a clip must fit in memory")
-# The maximum already yields one embedding per video.
+# A step of the maximum size is longer than any video, so larger steps would change nothing.
 STEP_SIZE_BOUNDS = Bounds(1, 10_000_000, "ten million frames are four days at 25 fps")
 
 
 def get_bounds(cls: type, name: str) -> Bounds | None:
-    """Return the bounds of a setting. A redeclared setting inherits them, unless it only shares the name."""
+    """Return the bounds of a setting, which may be inherited from a base class.
+
+    A plug-in that reuses a built-in setting's name for another purpose does not inherit its bounds.
+    """
     for base in cls.__mro__:
         field = base.__dict__.get("__dataclass_fields__", {}).get(name)
         if field is not None and field.metadata.get("bounds") is not None:
@@ -130,10 +133,10 @@ def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
         if values := literal_values(annotation):
             choices[name] = values
-        elif name == "tail":  # see `check_tail`
+        elif name == "tail":  # a plug-in's `tail: str` lists its choices in the metavar; see `check_tail`
             choices.pop(name, None)
     for name in list(choices):
-        if is_shadowed(cls, name):  # only the family's own declaration counts, whichever base has it
+        if is_shadowed(cls, name):  # the family reuses the name, so the built-in setting's choices do not apply
             choices[name] = literal_values(get_type_hints(cls)[name])
     return {name: values for name, values in choices.items() if values}
 
@@ -219,7 +222,8 @@ def _match_word(word: str, names: list[str]) -> list[str]:
 def find_close_names(given: str, names: Sequence[str]) -> list[str]:
     """Return up to three names that contain `given` as a word, start with it, or differ from it by a typo."""
     by_spelling = {name.casefold().lstrip("-"): name for name in names}
-    for setting, alias in ALIASES.items():  # either spelling leads to the name that is preferred in this context
+    # Match both `extraction_fps` and its alias `fps`, but suggest the form that is in `names`.
+    for setting, alias in ALIASES.items():
         if to_option(alias) in names:
             by_spelling[to_option(setting).lstrip("-")] = to_option(alias)
         elif setting in names:
@@ -227,7 +231,7 @@ def find_close_names(given: str, names: Sequence[str]) -> list[str]:
     word = given.casefold().lstrip("-")
     if word in by_spelling:
         return [by_spelling[word]]
-    if f"{word}s" in by_spelling:  # streams for stream, rather than video_stream
+    if f"{word}s" in by_spelling:  # prefer the plural: for `stream`, suggest `streams` and not `video_stream`
         return [by_spelling[f"{word}s"]]
     close = _match_word(word, list(by_spelling))
     return list(dict.fromkeys(by_spelling[name] for name in close))[:3]

@@ -1,4 +1,4 @@
-"""The settings of a `VideoModel`: how videos are decoded, and how values are stored. Its code decides the rest."""
+"""The settings of a `VideoModel`. They cover decoding and storage; the model's code samples and preprocesses."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from .feature_settings import AudioSettings, processing_setting, setting
 from .shared import Group, list_settings
 from .visual_settings import VisualSettings
 
-_OF_READING = set(list_settings(Group.DECODING, Group.RENDERING, Group.REGION)) - {"gaps"}  # which samplers apply
-SUPPORTED_SETTINGS = {*_OF_READING, "decoder", "weights", "runtime", "dtype", "segments"}
+# `gaps` is implemented by the frame samplers, which a VideoModel does not use.
+_DECODING_SETTINGS = set(list_settings(Group.DECODING, Group.RENDERING, Group.REGION)) - {"gaps"}
+SUPPORTED_SETTINGS = {*_DECODING_SETTINGS, "decoder", "weights", "runtime", "dtype", "segments"}
 _INHERITED = (*fields(VisualSettings), *fields(AudioSettings))
 UNSUPPORTED_SETTINGS = [field.name for field in _INHERITED if field.name not in SUPPORTED_SETTINGS]
 

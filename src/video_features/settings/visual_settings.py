@@ -192,7 +192,7 @@ class VisualSettings(FeatureSettings):
 
     @property
     def shadowed_settings(self) -> set[str]:
-        """The rendering settings that a plug-in redeclares. It may predate them and use the names for other things."""
+        """The names of rendering settings, such as `background`, that a plug-in uses for settings of its own."""
         return {name for name in list_settings(Group.RENDERING) if is_shadowed(self, name)}
 
 
@@ -384,33 +384,37 @@ class FrameSettings(VisualSettings, OutputSettings):
         gaps = get_keyframe_gaps(self)
         if gaps is None:
             return
-        # Record the gaps in effect, so that giving a default explicitly changes nothing.
+        # Store the effective gaps, so that the metadata is the same whether a default is passed or omitted.
         for name, seconds in zip(("min_gap_seconds", "max_gap_seconds"), gaps, strict=True):
             if is_shared(self, name):
                 object.__setattr__(self, name, seconds)
 
 
 def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
-    """Return the minimum and maximum gap in seconds, or None without `keyframes`. Raises SettingsError on conflict."""
+    """Return the minimum and maximum time between selected frames, in seconds, or None if `keyframes` is off.
+
+    If only one gap is set, the other's default is adjusted so that the maximum is at least twice the minimum. Raises
+    SettingsError if the user's maximum is below the minimum.
+    """
     if not get_shared(settings, "keyframes"):
         return None
-    shortest = get_shared(settings, "min_gap_seconds")
-    longest = get_shared(settings, "max_gap_seconds")
-    cause = Message("{min_gap_seconds}", min_gap_seconds=shortest or 0)
+    min_gap = get_shared(settings, "min_gap_seconds")
+    max_gap = get_shared(settings, "max_gap_seconds")
+    min_gap_origin = Message("{min_gap_seconds}", min_gap_seconds=min_gap or 0)
     fps = getattr(settings, "extraction_fps", None)
-    if fps is not None and 1 / fps > (shortest or 0):
-        shortest = 1 / fps
-        cause = Message("the {:g} s between frames at {extraction_fps}", 1 / fps, extraction_fps=fps)
-    if shortest is None:
-        shortest = min(DEFAULT_MIN_GAP_SECONDS, (longest or DEFAULT_MAX_GAP_SECONDS) / 2)
-    if longest is None:
-        longest = max(DEFAULT_MAX_GAP_SECONDS, 2 * shortest)
-    if longest < shortest:
+    if fps is not None and 1 / fps > (min_gap or 0):
+        min_gap = 1 / fps
+        min_gap_origin = Message("the {:g} s between frames at {extraction_fps}", 1 / fps, extraction_fps=fps)
+    if min_gap is None:
+        min_gap = min(DEFAULT_MIN_GAP_SECONDS, (max_gap or DEFAULT_MAX_GAP_SECONDS) / 2)
+    if max_gap is None:
+        max_gap = max(DEFAULT_MAX_GAP_SECONDS, 2 * min_gap)
+    if max_gap < min_gap:
         raise SettingsError(
-            Message("{max_gap_seconds} is less than {}", cause, max_gap_seconds=longest),
+            Message("{max_gap_seconds} is less than {}", min_gap_origin, max_gap_seconds=max_gap),
             hints=["raise it or remove it"],
         )
-    return float(shortest), float(longest)
+    return float(min_gap), float(max_gap)
 
 
 @shared_settings
@@ -459,7 +463,7 @@ class ClipSettings(VisualSettings, OutputSettings):
 
 
 def has_clip_total(settings: Any) -> bool:
-    """Return whether a settings object or class has the `extraction_total` of clips, and not a plug-in's own."""
+    """Return whether a settings object or class inherits `extraction_total` unchanged from `ClipSettings`."""
     declared = settings.__dataclass_fields__.get("extraction_total")
     return declared is ClipSettings.__dataclass_fields__["extraction_total"]
 

@@ -33,7 +33,7 @@ ITEM = re.compile(
     """,
     re.VERBOSE,
 )
-# Quotes, anchors, aliases and tags keep their YAML meaning.
+# The whitespace before an unquoted item. Does not match before a quote, anchor, alias or tag, which PyYAML handles.
 BEFORE_ITEM = re.compile(r"""(?:\s*(?![\s#])|[^\S\n]*(?=\#))(?!["']|[&*][\w-]+[],}\s]|!!\w|!<)""")
 
 
@@ -71,7 +71,7 @@ class StringLoader(yaml.SafeLoader):
             return
         self.fetch_plain()
         token = cast(yaml.ScalarToken, self.tokens[-1])
-        if token.value.endswith(style) and token.value.count(style) % 2:  # 'don't'
+        if token.value.endswith(style) and token.value.count(style) % 2:  # strip the outer quotes of 'don't'
             token.value = token.value[1:-1]
 
     def scan_plain(self) -> yaml.ScalarToken:
@@ -105,7 +105,10 @@ def _construct_string(loader: StringLoader, node: yaml.ScalarNode) -> str:
 
 
 def _construct_mapping(loader: StringLoader, node: yaml.MappingNode) -> Iterator[RawMapping]:
-    """Build a mapping with its source text. PyYAML expects it to be yielded empty first, for recursive documents."""
+    """Build a mapping that keeps its source text.
+
+    PyYAML requires a constructor to yield the empty mapping before filling it, to support recursive documents.
+    """
     mapping = RawMapping()
     if len(node.value) == 1:
         start = node.start_mark.pointer

@@ -1,4 +1,4 @@
-"""The types that `yaml_loader` creates. They are apart from it, so that checking for them does not import PyYAML."""
+"""The types that `yaml_loader` returns. They have their own module so that using them does not import PyYAML."""
 
 from typing import Any
 
