@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from support.media.archives import write_archive
-from support.media.media_files import tones, write_audio
+from support.media.media_files import tones, write_audio, write_video
 from support.media.numbered_frames import numbered, read_index
 from video_features import MediaError, open_video
 
@@ -87,6 +87,12 @@ def test_pickled_reader_opens_its_source_again(path, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path.parent)
         with pickle.loads(pickled) as video:
             assert [read_index(frame)[0] for frame in video.get_frames_at([60, 2])] == [85, 27]
+
+
+def test_pickled_reader_keeps_the_frame_rate_of_raw_mjpeg(tmp_path):
+    path = write_video(tmp_path / "a.mjpeg", numbered(10), codec="mjpeg", pix_fmt="yuvj420p")
+    with open_video(path, source_fps=5) as video, pickle.loads(pickle.dumps(video)) as reopened:
+        assert reopened.duration_seconds == 2
 
 
 def test_pickled_reader_refuses_a_changed_file(path):

@@ -8,6 +8,7 @@ from typing import Any
 
 from ..._utils.process import leak_after_fork
 from ...errors import MediaError, SettingsError
+from ..containers.media_file import MediaFile
 from ..identification.identity import Identity, Source, identify
 from ..open_source import open_source
 from ..source import MediaSource
@@ -27,7 +28,7 @@ class SourceHandle:
     def __init__(self, source: MediaSource, opened_from: Source | None = None) -> None:
         self._identity = replace(source.identity, resolved=None)  # `resolved` may hold an open archive
         self._origin = _find_origin(source.identity, opened_from)
-        self._fps = getattr(source, "fps", None)  # only images and arrays are opened with a frame rate
+        self._fps = _get_source_fps(source)
         self._segment = source.segment
         self._source: MediaSource | None = source
         self._pid = os.getpid()
@@ -76,6 +77,13 @@ class SourceHandle:
             if len(sizes) > 1 or identity.modified_ns != known.modified_ns:
                 raise MediaError(f"{known.location}: has changed since it was opened", hints=["open it again"])
         return open_source(self._origin, fps=self._fps, identity=identity, segment=self._segment)
+
+
+def _get_source_fps(source: MediaSource) -> float | None:
+    """Return the frame rate that a source was opened with, which images, arrays and raw MJPEG need."""
+    if isinstance(source, MediaFile):
+        return source.container.source_fps
+    return getattr(source, "fps", None)
 
 
 def _find_origin(identity: Identity, opened_from: Source | None) -> Source | None:
