@@ -181,12 +181,17 @@ def test_path_of_an_undeclared_checkpoint_still_counts():
     assert "changed: file)" in get_conflict(run_file(write_toy(body="file = Path('last.pt').absolute()"))["Toy"])
 
 
-def test_path_in_a_module_is_no_change():
+def add_noise(image):
+    return np.asarray(image).T + np.random.default_rng().normal(0, 99, (3, 1, 1))
+
+
+@pytest.mark.parametrize(("transform", "expected"), [(None, "skipped"), (add_noise, "failed")])
+def test_path_in_a_module_is_no_change_if_results_can_be_compared(transform, expected):
     module = nn.AdaptiveAvgPool2d(1)
     module.loaded_from = str(Path("job1/best.pt").absolute())
-    run(module)
+    run(module, transform=transform)
     module.loaded_from = str(Path("job2/best.pt").absolute())
-    assert run(module) == ["skipped"]
+    assert run(module, transform=transform) == [expected]
 
 
 def test_globals_count_only_if_the_user_changes_them():

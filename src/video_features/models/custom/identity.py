@@ -27,9 +27,10 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     """Return the extractor with `vf_tracked`, which records the model's code, time steps and declared files."""
     identity = feature.identity
     signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
+    paths_count = any(map(_is_unchecked_module, extractor.streams))
     code = CodeMetadata(
         digest=feature.digest,
-        digest_without_paths=identity.digest_without_paths,
+        digest_without_paths="" if paths_count else identity.digest_without_paths,
         tensors=identity.tensors,
         time_steps=_describe_time_steps(extractor),
         part_hashes="" if signatures_have_parts else hash_parts(identity.parts),
@@ -37,6 +38,12 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     )
     tracked = TrackedModel(code, _describe_other_checkpoints(extractor, feature), _hash_file_settings(extractor))
     return extractor.changed(vf_tracked=tracked, vf_model_file=feature.file)
+
+
+def _is_unchecked_module(stream: Stream) -> bool:
+    """Return whether a module has no repeatable results, so that only its paths reveal which files it reads."""
+    signature = stream.vf_model_slot.signature
+    return isinstance(stream.weights, WeightsInMemory) and (signature is None or not signature.samples)
 
 
 def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
