@@ -38,22 +38,28 @@ from .tar import TarReader
 log = logging.getLogger(__name__)
 
 LISTING_VERSION = 2
-MAX_SNIFFED_BYTES = 4 << 20  # buffered to classify a member of a compressed stream; reaches a GIF's second frame
+# How much of a member of a compressed archive is read to detect its type. This is enough to tell an animated GIF from a
+# still GIF, which requires the second frame.
+MAX_SNIFFED_BYTES = 4 << 20
 MAX_LINK_DEPTH = 40  # as on Linux
-FIELD_NAME = re.compile(r"(\.[a-z][a-z0-9_-]*)+")  # `.video` in `KEY.video.mp4`, unlike the rest of `ID_60.0_210.0`
+# Matches WebDataset field names, such as `.video` in `KEY.video.mp4`, but not the decimals in `ID_60.0_210.0.mp4`.
+FIELD_NAME = re.compile(r"(\.[a-z][a-z0-9_-]*)+")
 SAMPLE_SUFFIXES = (".json", ".txt", ".cls")  # the label files of a WebDataset sample
-# Listings stay in memory, because a shuffled table visits all shards of a dataset in turn. A member takes about 500 B.
+# The member lists of recent archives stay in memory, because a shuffled list of videos keeps returning to every shard
+# of a dataset. Each member takes about 500 bytes.
 MAX_KEPT_ARCHIVES = 2048
 MAX_KEPT_MEMBERS = 1_000_000
 
 
 class Archive:
-    """One version of an archive. Its methods raise OSError or MediaError if the file cannot be read.
+    """Lists the members of an archive and looks up videos by name.
+
+    An instance is valid until the file changes. Its methods raise OSError or MediaError if the file cannot be read.
 
     Attributes:
         is_sequential: Whether reaching a member means decompressing all members before it.
         has_rows: See `ArchiveReader`.
-        damage: Once the archive is listed, why members may be missing, or "".
+        damage: The reason why the archive could not be listed to its end. Empty if no damage has been found.
     """
 
     def __init__(self, file: ArchiveFile) -> None:
@@ -86,10 +92,14 @@ class Archive:
             return self.file.create_reader(opened).may_have_videos()
 
     def iter_members(self) -> Iterator[Member]:
-        """Yield the members in their stored order. A video can be read without rewinding right after it is yielded."""
+        """Yield the members in their stored order.
+
+        Read each video right after it is yielded. Later, a compressed archive may have to be decompressed again.
+        """
         has_videos = False
         for index in count():
-            # Cache responses until a video appears: without videos, audio files or frames are read in a second pass.
+            # If a remote archive has no videos, a second pass reads its audio files or frames. To avoid a second
+            # download, cache the server's responses until the first video appears.
             caching = nullcontext() if has_videos else self.file.cache_responses()
             with self._lock, caching:
                 while index >= len(self._members) and not self._is_complete:
@@ -100,7 +110,11 @@ class Archive:
             yield self._members[index]
 
     def list_members(self) -> list[Member]:
-        """Return all members. Unlike in `iter_members`, members that a later version replaces are always marked."""
+        """Read the archive to its end, and return all members.
+
+        If a file is stored several times, its older versions have `is_optional` set. `iter_members` cannot guarantee
+        this, because it may yield an old version before it reaches the new version.
+        """
         with self._lock:
             if not self.load_cached_listing():
                 with self.file.cache_responses():
@@ -111,15 +125,15 @@ class Archive:
     def get_member(self, name: str) -> Member | None:
         with self._lock:
             if name not in self._by_name:
-                self.list_members()  # to the end, so that the next run has the listing
+                self.list_members()  # list the entire archive, because only a complete listing is cached
             return self._by_name.get(name)
 
     @cached_property
     def frame_folders(self) -> dict[str, list[Member]]:
         """The members of each folder that has images.
 
-        In a damaged archive, folders that may be incomplete are left out. That is the last folder if the folders are
-        stored one after another, and otherwise every folder.
+        In a damaged archive, folders that may be incomplete are left out. If the folders are stored one after another,
+        only the last folder can be incomplete. If their files are interleaved, all folders are left out.
         """
         folders = defaultdict[str, list[Member]](list)
         visited: list[str] = []
@@ -145,7 +159,10 @@ class Archive:
         return bool(members) and not any(member.name.lower().endswith(VIDEO_SUFFIXES) for member in members)
 
     def find_video(self, name: str, location: str) -> PackedVideo:
-        """Return a member, or a folder or series of frames. Errors start with `location`."""
+        """Return the video called `name`: a single member, a folder of frames or a numbered series of frames.
+
+        If `name` is empty, the archive must consist of the frames of one video. `location` is used in error messages.
+        """
         member = self.get_member(name)
         if member is not None:
             if member.problem:
@@ -179,7 +196,7 @@ class Archive:
     def _has_key(self, name: str) -> bool:
         """Return whether a member is named like a field of a WebDataset sample, such as `KEY.video.mp4`.
 
-        It is not if the dots are part of an ID, or if another video, `KEY.mp4`, already uses the key.
+        Returns False if the dots are part of a video ID, or if the archive also has a video named `KEY.mp4`.
         """
         folder, stem = posixpath.split(posixpath.splitext(name)[0])
         key, dot, _ = stem.partition(".")
@@ -196,8 +213,10 @@ class Archive:
         return {posixpath.splitext(member.name)[0] for member in self.list_members() if member.kind == "video"}
 
     def _find_only_frame_folder(self, location: str) -> str:
+        """Return the folder of frames in an archive that holds a single video. Otherwise, raise MediaError."""
         media = [member.name for member in self._members if member.kind in ("video", "audio")]
         if not media and ("" in self.frame_folders or len(self.frame_folders) == 1):
+            # The top-level folder, "", sorts first.
             return min(self.frame_folders)
         examples = media or list(self.frame_folders)
         if not examples:
@@ -265,7 +284,7 @@ class Archive:
                 yield member
 
     def _inspect(self, member: Member, reader: ArchiveReader) -> Member:
-        """Return the member with its kind.
+        """Return a copy of the member with `kind` set to its file type, such as "video".
 
         In a sequential archive, where reaching a member again is costly, video and audio are also hashed now.
         """
@@ -291,8 +310,8 @@ class Archive:
     def _cache_key(self) -> str:
         """The key of the cached listing.
 
-        For a local sequential archive, the key omits the path, so that the costly listing survives a move. That is safe
-        because the sampled bytes include the archive's final checksum.
+        Listing a local compressed archive is slow, so its key omits the path and stays valid if the file is moved. The
+        key still identifies the content, because the hashed bytes include the checksum at the archive's end.
         """
         file = self.file
         key: list[object] = [LISTING_VERSION, file.size_bytes, file.modified_ns, hash_samples([file])]
@@ -311,6 +330,7 @@ class Archive:
             self._set_listing([Member(*row) for row in rows])
 
     def _save_listing(self) -> None:
+        # A Parquet row may refer to a URL with credentials, which must not be written to the cache.
         has_secrets = any(member.target != display_location(member.target) for member in self._members if member.target)
         if not has_secrets:
             write_cache_entry(self._cache_path, self._cache_key, json.dumps([self.damage, self._members]))
@@ -321,13 +341,16 @@ def _read_start(reader: ArchiveReader, member: Member) -> IO[bytes]:
 
 
 def _number_name(name: str, number: int) -> str:
-    """The second `a.mp4` is `a~2.mp4`."""
+    """Add a number to a repeated file name: the second `a.mp4` becomes `a~2.mp4`."""
     stem, suffix = posixpath.splitext(name)
     return f"{stem}~{number}{suffix}"
 
 
 def _prefer_last_versions(members: list[Member]) -> list[Member]:
-    """Give a name that is stored several times to its last member, as unpacking does. The others are numbered."""
+    """Rename the files that are stored several times, so that the last version has the original name.
+
+    This matches the result of unpacking the archive. Older versions get numbered names, such as `a~1.mp4`.
+    """
     last_versions = {member.replaces: member for member in members if member.replaces}
     renamed = []
     for member in members:
@@ -353,9 +376,9 @@ def _follow_link(link: Member, target: Member | None) -> Member:
 def _resolve_symlinks(members: list[Member]) -> list[Member]:
     """Replace symlinks to files by their targets. Links to folders are ignored: a scan reaches the folder itself."""
     by_name = {member.name: member for member in members}
-    folders = {
-        str(folder) for name in set(map(posixpath.dirname, by_name)) for folder in PurePosixPath(name, "_").parents
-    }
+    parents = {posixpath.dirname(name) for name in by_name}
+    # The dummy file name "_" makes `parents` include the folder itself.
+    folders = {str(folder) for parent in parents for folder in PurePosixPath(parent, "_").parents}
     resolved = []
     for member in members:
         for _ in range(MAX_LINK_DEPTH):
@@ -373,7 +396,10 @@ def _get_frame_folder(name: str) -> str:
 
 
 def open_archive(location: str) -> Archive:
-    """Return an archive as it is now, which takes one `stat`. Raises OSError or MediaError."""
+    """Return the `Archive` at a location, reusing the cached instance if the file has not changed.
+
+    Raises OSError or MediaError if the file cannot be read.
+    """
     file = ArchiveFile.stat(location)
     kept = _get_kept_archives(os.getpid())
     archive = kept.get(file)
@@ -394,5 +420,8 @@ def _evict_oldest(kept: dict[ArchiveFile, Archive]) -> None:
 
 @cache
 def _get_kept_archives(pid: int) -> dict[ArchiveFile, Archive]:
-    """Return the archives that this process keeps in memory. A forked process must not continue its parent's scan."""
+    """Return this process's cache of archives.
+
+    `pid` gives a forked process its own cache, so that it does not read from files that its parent has open.
+    """
     return {}

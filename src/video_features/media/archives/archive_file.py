@@ -1,4 +1,4 @@
-"""`ArchiveFile`: one version of an archive's file, local or remote, and the reader for its format."""
+"""`ArchiveFile`: reads the bytes of a local, split or remote archive, and selects the reader for its format."""
 
 from __future__ import annotations
 
@@ -35,11 +35,12 @@ from .zip import LOCAL_SIGNATURE, ZipReader
 log = logging.getLogger(__name__)
 
 READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": ZipReader}  # any other suffix means tar
-JOINED_BUFFER_BYTES = 128 << 10  # each read opens a part
-MIN_REQUEST_BYTES = 2048  # the headers of a tar member
+JOINED_BUFFER_BYTES = 128 << 10  # for split archives, where each unbuffered read has to open a file
+MIN_REQUEST_BYTES = 2048  # enough for the headers of one tar member
 MAX_READ_AHEAD_BYTES = 8 << 20
 READ_AHEAD_SHARE = 8  # read ahead by an eighth of what has been read in sequence, which bounds the waste
-# Beyond this many members below this size, such as frames, a request for each tar header would take too long.
+# Listing a remote tar archive takes one request per member, which is too slow for many small files, such as frames.
+# After skipping MAX_SMALL_SKIPS consecutive members of up to SMALL_SKIP_BYTES, the reader downloads larger blocks.
 MAX_SMALL_SKIPS = 1000
 SMALL_SKIP_BYTES = 128 << 10
 CACHE_DISK_SHARE = 4  # cached responses may take a quarter of the free space, as members and other jobs need room too
@@ -52,17 +53,17 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True)
 class ArchiveFile:
-    """The bytes of one version of an archive, which is a local file, a series of parts, or a URL."""
+    """The location, size and file times of an archive, which is a local file, a series of split parts, or a URL."""
 
     location: str  # an absolute path, or a URL
     size_bytes: int
     modified_ns: int | None = None
     changed_ns: int | None = None
-    parts: tuple[Part, ...] = ()  # if it is split
+    parts: tuple[Part, ...] = ()  # the files of a split archive, otherwise empty
 
     @classmethod
     def stat(cls, location: str) -> ArchiveFile:
-        """Return the version that is at a location now. Raises OSError or MediaError."""
+        """Look up the current size and file times of an archive. Raises OSError or MediaError."""
         if is_remote(location):
             size = None if is_redacted(location) else get_remote_size(location)
             return cls(location, _connect(location, None, os.getpid()).size if size is None else size)
@@ -94,7 +95,7 @@ class ArchiveFile:
             connection.is_caching = False
 
     def create_reader(self, file: IO[bytes]) -> ArchiveReader:
-        """Return the reader for the result of `open`."""
+        """Return the reader for this archive's format. `file` is the file that `self.open()` returned."""
         suffix = posixpath.splitext(display_location(self.location))[1].lower()
         if self.parts and file.read(len(LOCAL_SIGNATURE)) == LOCAL_SIGNATURE:
             suffix = ".zip"
@@ -136,7 +137,7 @@ class _CachedRange(NamedTuple):
 
 
 class _ResponseCache:
-    """Ascending ranges of a remote file, which are kept in a temporary file as far as there is room."""
+    """Stores downloaded byte ranges of a remote file, in ascending order, in a temporary file of limited size."""
 
     def __init__(self) -> None:
         self.size = 0
@@ -183,7 +184,7 @@ class _Connection:
         self._cache = _ResponseCache()
         self._block = b""  # the latest response
         self._block_start = 0
-        self._sequence_start = 0  # from where the file has been read without a jump
+        self._sequence_start = 0  # the offset at which the current series of sequential reads began
         self._num_small_skips = 0
 
     @property

@@ -1,4 +1,4 @@
-"""`ArchiveReader`, which each format implements, and the limits for all of them."""
+"""The base class `ArchiveReader`, and the limits on the number and size of an archive's members."""
 
 from __future__ import annotations
 
@@ -25,17 +25,19 @@ class Member(NamedTuple):
     """A file in an archive.
 
     Attributes:
-        position: The offset of its bytes, in the decompressed stream if there is one, or the number of its row.
+        position: The byte offset of the member's content, measured after decompression in a compressed tar archive. In
+            a Parquet file, the number of the member's cell.
         is_in_place: Whether the member is read directly from the archive's file, without a temporary copy.
         encoding: What the format's reader needs to decode the bytes, such as a ZIP member's compression method.
-        target: For a row without bytes, the path or URL of its video.
-        sample_digest: See `Fingerprint`. Both digests are computed while a sequential archive is listed.
-        kind: None until `Archive` has classified it, unless the format declares it.
+        target: The path or URL of the video, for a Parquet row that refers to a video instead of embedding it.
+        sample_digest: A hash of parts of the content; see `Fingerprint`. If the archive can only be read sequentially,
+            this hash and `sha256` are computed while the archive is listed.
+        kind: The file type, such as "video". None if the type has not been detected yet.
         crc: The CRC-32 of its content, if the format has one.
         link: For a link that is not resolved, the path of its target, from the top of the archive.
         problem: Why the member cannot be read, such as "a sparse file".
-        replaces: The name of an earlier member, of which it is a new version.
-        alias: The name that legacy outputs have recorded, if it differs from `name`.
+        replaces: If the same path is stored several times, the name of the first member with this path.
+        alias: A second name under which the member can be looked up, because existing outputs may refer to it.
         is_optional: Whether a scan skips the member unless a path or a pattern selects it. This applies to replaced
             versions of a file, and to the additional video columns of a table.
     """
@@ -58,7 +60,9 @@ class Member(NamedTuple):
 
 
 class ArchiveReader(ABC):
-    """Reads a seekable file, which the caller closes. Damage may raise any error: see `translate_damage`.
+    """Reads the members of an archive from a seekable file, which the caller closes.
+
+    A damaged archive can cause any type of exception, so callers wrap their calls in `translate_damage`.
 
     Attributes:
         is_sequential: Whether reaching a member means decompressing all members before it.
@@ -78,7 +82,7 @@ class ArchiveReader(ABC):
 
     @abstractmethod
     def iter_members(self) -> Iterator[Member]:
-        """Yield the members in their stored order, up to any damage."""
+        """Yield the members in their stored order. In a damaged archive, raise after the last readable member."""
 
     @abstractmethod
     def open(self, member: Member) -> IO[bytes]:
@@ -114,7 +118,7 @@ def translate_damage() -> Iterator[None]:
 
 
 class FileSlice(io.RawIOBase):
-    """A range of another file, which is closed with it if `owns_file` is set."""
+    """A file-like view of a byte range of `file`. With `owns_file`, closing the view also closes `file`."""
 
     def __init__(self, file: Any, start: int, size: int, *, owns_file: bool = False) -> None:
         self._file = file

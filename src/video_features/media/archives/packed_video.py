@@ -36,11 +36,13 @@ from .base import ArchiveReader, DamagedArchiveError, Member, translate_damage
 log = logging.getLogger(__name__)
 
 NUM_KEPT_COPIES = 2
-APPENDED_DELAY_NS = 1_001  # more than the tolerance of `is_unchanged`, and unlike a rounded time
+# Added to the modification time of a member that replaces an older member. The value exceeds the tolerance of
+# `is_unchanged`, and is odd so that the result does not look like a time that a file system has rounded.
+APPENDED_DELAY_NS = 1_001
 
 
 class _Copy:
-    """A temporary file with some members, in their stored order. Its name is random, never a member's name."""
+    """A temporary file that holds the concatenated contents of decompressed members. The file's name is random."""
 
     def __init__(self, path: str, *, is_owner: bool) -> None:
         self.path = path
@@ -96,12 +98,14 @@ class SubfileUrl(str):
 
 @dataclass(eq=False)
 class PackedVideo:
-    """A member, or the members that are the frames of one video. It can be pickled, and read without a listing.
+    """A video in an archive: a single member, or one member per frame.
+
+    The object can be pickled, and another process can read the video without listing the archive again.
 
     Attributes:
-        name: Its path in the archive.
+        name: The video's path in the archive.
         is_sequential: See `Archive`.
-        has_key: Whether it is named after its WebDataset sample, like `KEY.video.mp4`.
+        has_key: Whether the name consists of a WebDataset sample key and a field name, like `KEY.video.mp4`.
     """
 
     archive: ArchiveFile
@@ -147,14 +151,14 @@ class PackedVideo:
         return [MemberFile(self.archive, member, starts[member.position], copy) for member in self.members]
 
     def verify(self) -> None:
-        """Check the CRCs of members that are read in place; decompressing checks the others."""
+        """Check the CRCs of the members that are read in place. Other members are checked when they are unpacked."""
         for member in self.members:
             has_crc = member.is_in_place and member.crc is not None
             if has_crc and _compute_crc(self.archive, member.position, member.size) != member.crc:
                 raise DamagedArchiveError(f"damaged: {member.name} fails its CRC", hints=["copy the archive again"])
 
     def hand_over(self) -> None:
-        """Keep a decompressed copy for another thread or process, until either calls `release`."""
+        """Decompress the video for a worker thread or process, and keep the copy until `release` is called."""
         with log_and_ignore((OSError, MediaError), log, "Leaving %s to its worker", self.name):
             if not self.is_sequential and self.archive.is_read_by_requests:  # workers download in parallel
                 return
@@ -165,7 +169,7 @@ class PackedVideo:
             weakref.finalize(self, _remove, link, os.getpid())
             try:
                 os.link(copy.path, link)
-            except OSError:  # no hard links
+            except OSError:  # the file system may not support hard links
                 shutil.copyfile(copy.path, link)
             self._link = link
 
@@ -174,7 +178,7 @@ class PackedVideo:
             _remove(self._link, os.getpid())
 
 
-@lru_cache(16)  # a table may have many time ranges of one video
+@lru_cache(16)  # cached, because a run may process many segments of the same video
 def _compute_crc(archive: ArchiveFile, start: int, size: int) -> int:
     crc = 0
     with archive.open_range(start, size) as file:
@@ -185,7 +189,10 @@ def _compute_crc(archive: ArchiveFile, start: int, size: int) -> int:
 
 
 class _Unpacker:
-    """Decompresses videos to temporary files. It keeps its place in the latest archive, and the latest copies."""
+    """Decompresses videos to temporary files, and caches the most recent files.
+
+    The last sequential archive stays open, so that reading its next video does not decompress it from the start.
+    """
 
     def __init__(self) -> None:
         self._folder = create_temporary_folder(self)

@@ -44,7 +44,10 @@ def list_file_columns(schema: Any) -> list[str]:
 
 
 def list_declared_columns(schema: Any, kind: FileKind) -> list[str]:
-    """Return the `{bytes, path}` columns of a kind: by their declared type or, without one, by their name."""
+    """Return the `{bytes, path}` columns that hold files of a kind, such as "video".
+
+    The kind is taken from the Hugging Face feature type in the schema or, if there is no type, from the column's name.
+    """
     columns = [name for name in list_file_columns(schema) if schema.field(name).type.num_fields]
     if not columns:
         return []
@@ -70,7 +73,10 @@ def find_media_columns(table: Any) -> dict[str, FileKind]:
 
 
 def _sniff_column(table: Any, name: str) -> FileKind:
-    """Guess a column's kind from its name, if that is a suffix as in video2dataset, or else from its first value."""
+    """Guess which type of file a column holds.
+
+    video2dataset names columns after a file extension, such as "mp4". For other names, inspect the first value.
+    """
     kind = classify_file(f"a.{name}")
     if kind != "other":
         return kind
@@ -144,7 +150,7 @@ class ParquetReader(ArchiveReader):
                 yield member._replace(position=number * self._num_rows + member.position, encoding=column, kind=kind)
 
     def _iter_files(self, column: str, *, is_main: bool) -> Iterator[Member]:
-        """Name each file after its path or, in a binary column, after the ID of its row."""
+        """Yield a member for each row, named after the cell's path or, in a plain binary column, after the row's ID."""
         is_binary = not self._table.schema_arrow.field(column).type.num_fields
         suffix = column.rpartition(".")[2] if classify_file(f"a.{column}") in MEDIA_KINDS else "mp4"
         folder = "" if is_main else f"{_to_file_name(column)}/"
@@ -161,7 +167,7 @@ class ParquetReader(ArchiveReader):
             yield Member(folder + name, len(content), row, target=target, is_optional=not is_main)
 
     def _iter_frames(self, column: str) -> Iterator[Member]:
-        """Each episode is a folder. Its images are in the order of their frame numbers, or else of their rows."""
+        """Yield a member for each image, such as `episode_000007/000012.png`. The names sort in frame order."""
         episodes = self._read_first_of(EPISODE_COLUMNS)
         ranks = self._rank_frames(episodes)
         for row, episode in enumerate(episodes):
@@ -188,7 +194,8 @@ class ParquetReader(ArchiveReader):
         for name in columns:
             if name in self._table.schema_arrow.names:
                 values = self._table.read([name], use_threads=False).column(0).to_pylist()
-                return [value[0] if isinstance(value, list) and value else value for value in values]  # shape (1,)
+                # Some datasets store a scalar as a list of length 1.
+                return [value[0] if isinstance(value, list) and value else value for value in values]
         return [None] * self._num_rows
 
     def open(self, member: Member) -> IO[bytes]:

@@ -59,8 +59,8 @@ class ZipReader(ArchiveReader):
     def _to_member(self, entry: zipfile.ZipInfo) -> Member:
         """Convert an entry of the ZIP directory.
 
-        A remote member is not read in place, so that one download serves both the CRC check and the decoder. Its
-        position is the offset of its header, which saves a request per member while listing.
+        A member of a remote archive is copied to a temporary file, so that one download serves both the CRC check and
+        the decoder. Its `position` points to its header, because finding the data would cost a request per member.
         """
         name = _decode_name(entry)
         member = Member(
@@ -100,7 +100,10 @@ class ZipReader(ArchiveReader):
         return self._file.read(size)
 
     def _recover_entries(self, file_size: int) -> Iterator[zipfile.ZipInfo]:
-        """Follow the members' own headers in an archive that has lost its directory, and then raise."""
+        """Yield the entries of an archive whose central directory is missing, by reading each member's local header.
+
+        Always raises an error after the last complete entry, because the archive is truncated.
+        """
         offset = 0
         while offset + LOCAL_HEADER.size <= file_size:
             header = LOCAL_HEADER.unpack(self._read(offset, LOCAL_HEADER.size))

@@ -27,14 +27,16 @@ if TYPE_CHECKING:
 # estimates the duration from the file size and the first bit rate, or reads it from an MP3's header.
 FORMATS_WITHOUT_TIMESTAMPS = {"aac", "ac3", "amr", "dts", "dtshd", "eac3", "loas", "mlp", "mp3", "truehd"}
 MP3_TAGS = (b"ID3", b"TAG", b"APETAGEX", b"LYRICSBEGIN")  # packets with these prefixes hold metadata, not audio
-# A frame whose declared duration exceeds both limits (the ratio is to its real duration) has a wrong time base.
+# The time base is considered wrong if an audio frame's declared duration exceeds MAX_DECLARED_FRAME_SECONDS and is also
+# more than MAX_DURATION_RATIO times the duration of its samples.
 MAX_DECLARED_FRAME_SECONDS = 10
 MAX_DURATION_RATIO = 100
 MIN_CHUNK_SECONDS = Fraction(1, 4)  # decoded frames are joined to this length, to amortize the per-chunk overhead
 # Samples are converted to a packed format because PyAV reads at most eight planes. Formats not listed become float.
 PACKED_SAMPLE_FORMATS = {"u8": "s16", "u8p": "s16", "s16": "s16", "s16p": "s16", "s32": "s32", "s32p": "s32"}
 OPUS_DECODERS = {"opus", "libopus"}
-MAX_DECLARED_SIZE_RATIO = 1.1  # a declared duration that implies this multiple of the file size is wrong
+# The declared duration is considered wrong if duration × bit rate exceeds the file size by more than this factor.
+MAX_DECLARED_SIZE_RATIO = 1.1
 # AMR frame types for a 20 ms pause in speech (comfort noise or no data), which FFmpeg does not decode.
 AMR_SILENCE_FRAME_TYPES = {"amrnb": range(8, 16), "amrwb": range(9, 16)}
 AMR_FRAMES_PER_SECOND = 50
@@ -73,7 +75,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         self._values_over_full_scale = self._values_seen = 0
         self._aligner = AudioAligner(container.location, self.end_seconds)
         self._last_pts: int | None = None  # of the last decoded frame
-        self._next_pts: int | None = None  # the end of that frame, if one tick is one sample
+        self._next_pts: int | None = None  # the PTS expected of the next frame, assuming one tick per sample
 
     @property
     def is_length_stated(self) -> bool:
@@ -85,7 +87,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     @property
     def is_end_estimated(self) -> bool:
-        """True if FFmpeg derived the duration from the file size, so that it fits the file at the first bit rate."""
+        """True if the duration seems to be FFmpeg's estimate from the file size and the first frame's bit rate."""
         stream, size = self.stream, self.container.identity.size_bytes
         if self._has_timestamps:
             return False
@@ -108,12 +110,13 @@ class AudioFileTrack(FileTrack[AudioChunk]):
     def _opus_end(self) -> Fraction | None:
         """Return the end of an Ogg Opus stream in seconds.
 
-        FFmpeg reports the last page's timestamp as the duration. That clock can start anywhere, as in a recording of a
-        live stream, and it includes the pre-skip samples.
+        FFmpeg reports the timestamp of the last Ogg page as the duration. This needs two corrections: the timestamps
+        need not start at 0, and they count the initial samples that the decoder discards (the pre-skip).
         """
         header = self.stream.codec_context.extradata or b""
         if not self.stream.duration or len(header) < 12:
             return None
+        # Bytes 10 and 11 of the OpusHead header hold the number of pre-skip samples.
         pre_skip = int.from_bytes(header[10:12], "little")
         return self._to_seconds(self.stream.duration - pre_skip)
 
@@ -155,7 +158,10 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     @cached_property
     def channel_powers(self) -> dict[int, npt.NDArray[np.float64]]:
-        """{channel count: power per channel}, since the count can change mid-stream. Decodes all decodable audio."""
+        """The power of each channel over the entire track, which is decoded for this purpose.
+
+        The result is keyed by the number of channels, because that number can change mid-stream.
+        """
         powers: dict[int, npt.NDArray[np.float64]] = {}
         with self.reopen() as reopened:
             for chunk in decode_track(reopened):
@@ -239,7 +245,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
             )
 
     def _is_consecutive(self, pts: int, rate: int) -> bool:
-        """Return whether a frame directly follows the previous one: the fast path around `AudioAligner.shift`."""
+        """Return whether a frame starts exactly where the previous frame ended, so that it needs no alignment."""
         return self._aligner.is_aligned and pts == self._next_pts and self._time_base * rate == 1
 
     def _shift(self, pts: int, length: Fraction) -> Fraction:

@@ -16,9 +16,9 @@ from .channel_layouts import measure_downmix_weights
 MonoSamples = npt.NDArray[np.float32]
 
 AUDIBLE_POWER = 1e-6  # −60 dB of full scale
-# Uncorrelated channels keep their power in a mix. Less than this fraction remains only if they are out of phase.
+# If the mix has less than this fraction of the power expected of uncorrelated channels, the channels are out of phase.
 MIN_MIX_POWER_RATIO = 0.25
-POWER_STRIDE = 7  # a subsample is enough to estimate the power
+POWER_STRIDE = 7  # the power is estimated from every seventh sample
 MIN_CANCELLATION_SECONDS = Fraction(1, 2)  # shorter cancellation also occurs in normal music
 
 
@@ -55,7 +55,10 @@ class Downmixer:
         self._cancellation.finish()
 
     def _weights(self, chunk: AudioChunk, count: int) -> MonoSamples:
-        """Return the weight of each channel: ones for "mean", which `mix` divides later, else FFmpeg's weights."""
+        """Return each channel's weight in FFmpeg's downmix.
+
+        For the "mean" setting, all weights are 1, and `mix` divides the sum by the number of channels.
+        """
         channels, _ = self.settings
         ones = np.ones(count, np.float32)
         if channels == "mean":
@@ -83,7 +86,7 @@ def create_downmixer(track: AudioTrack, settings: object) -> Downmixer:
 
 
 class _PhaseCancellationDetector:
-    """Warns about the first half second of audio in which the channels cancel each other out."""
+    """Warns once if the channels cancel each other out in the mono mix for at least half a second."""
 
     def __init__(self) -> None:
         self._first: AudioChunk | None = None  # where the current run of canceling chunks began

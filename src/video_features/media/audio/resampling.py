@@ -51,7 +51,8 @@ class StreamResampler:
     def push(self, samples: npt.NDArray[np.float32], source_rate: int) -> list[npt.NDArray[np.float32]]:
         """Add a block, and return the blocks that become available."""
         blocks = []
-        if (source_rate, samples.shape[1:]) != (self._source_rate, self._channel_shape):  # as in broadcasts
+        # This is the first block, or the format has changed mid-stream, as it can in broadcasts.
+        if (source_rate, samples.shape[1:]) != (self._source_rate, self._channel_shape):
             blocks = self.flush()
             self._source_rate = source_rate
             self._channel_shape = samples.shape[1:]

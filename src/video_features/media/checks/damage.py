@@ -1,7 +1,7 @@
 """Keeps, drops or fails on frames that the decoder marks as corrupt (ffmpeg's `corrupt decoded frame`).
 
-Error concealment is not deterministic with several threads: each fills holes from whatever the others have finished.
-So from the first damaged frame on, the video is decoded again with a single thread.
+With several decoder threads, FFmpeg's error concealment is not deterministic, because the result depends on how far the
+other threads have got. So from the first damaged frame on, the video is decoded again with a single thread.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from ..timeline.segments import Segment, format_seconds
 from ..video.nvdec import GpuDecodeError
 from ..video.video_track import VideoFileTrack
 
-MAX_REORDERED_FRAMES = 16  # a truncated recording ends in a partial frame, and this many can be displayed after it
+# A truncated recording ends in a partial frame. Because of B-frame reordering, up to this many intact frames can be
+# displayed after the partial frame.
+MAX_REORDERED_FRAMES = 16
 DROP_HINT = Hint("{damaged} skips the damaged frames", damaged="drop")
 
 
@@ -46,8 +48,8 @@ class DamagedFrameHandler:
         if self._fallback is None:
             yield from self._apply_policy(sample)
             return
-        # Take one frame per call, to keep pace with the other tracks. Two passes cannot take turns on a remote file,
-        # so for a remote file, the fallback pass runs to its end at once.
+        # Take one frame per call, to keep pace with the other tracks. For a remote file, take all frames at once: both
+        # passes share one file position, so their reads must not alternate.
         limit = 1 if self._track.container.is_local else None
         for replacement in islice(self._fallback, limit):
             yield from self._apply_policy(replacement)
@@ -72,7 +74,7 @@ class DamagedFrameHandler:
         yield from self._release_held()
 
     def close(self) -> None:
-        """Stop decoding and warn about the damaged frames. A live stream has reported them already."""
+        """Stop decoding and warn about damaged frames, except in a live stream, where they are reported on arrival."""
         if self._fallback is not None:
             self._fallback.close()
         if self._has_damage and self._policy != "fail" and not self._track.container.is_live:

@@ -46,7 +46,7 @@ class Encryption:
 
 
 class EncryptionGuard:
-    """Detects encrypted packets, by their side data or, in a partly encrypted stream, by its `spans`."""
+    """Detects encrypted packets by their side data, or by their timestamps if only some time ranges are encrypted."""
 
     def __init__(self, container: Container, stream: Any) -> None:
         self._container = container
@@ -61,7 +61,8 @@ class EncryptionGuard:
     def error_message(self, packet: Packet[Any]) -> str | None:
         """Return why a packet cannot be decoded, or None if it is not encrypted."""
         if self.spans:
-            # FFmpeg may drop samples with another description. The stream then ends early, with a packet without DTS.
+            # FFmpeg may drop the encrypted packets and end the stream early. The final flush packet, which has no DTS,
+            # therefore counts as the start of the first encrypted range.
             ticks = self.spans[0][0] if packet.dts is None else packet.dts
             if not any(start <= ticks < stop for start, stop in self.spans):
                 return None
@@ -146,7 +147,8 @@ def _parse_schemes(descriptions: bytes) -> Iterator[str | None]:
     for name, start, end in iter_boxes(io.BytesIO(descriptions), TABLE_HEADER_BYTES):
         entry = descriptions[start:end]
         schm, tenc = entry.find(b"schm"), entry.find(b"tenc")
-        is_clear = tenc >= 0 and entry[tenc + 10 : tenc + 11] == b"\0"  # encrypted sample groups show up in side data
+        # Even if samples are unencrypted by default, some may be encrypted. `EncryptionGuard` detects them later.
+        is_clear = tenc >= 0 and entry[tenc + 10 : tenc + 11] == b"\0"
         if name not in ENCRYPTED_ENTRIES or is_clear:
             yield None
         elif name in FAIRPLAY_ENTRIES:
@@ -206,6 +208,7 @@ def _detect_in_transport_stream(container: Container, stream: Any) -> str | None
 
 def _read_scrambling_flags(data: bytes, pid: int) -> list[bool]:
     """Return, for each packet with this PID in a slice of a transport stream, whether its payload is scrambled."""
+    # The slice may start mid-packet. Find the packet size and offset at which four packets line up.
     for size in TS_PACKET_SIZES:
         for start in range(size):
             if data[start : start + 4 * size : size] == b"GGGG":  # each packet begins with 0x47
@@ -222,6 +225,7 @@ def _is_program_stream_scrambled(data: bytes, stream_id: int) -> bool:
     for match in re.finditer(header, data, re.DOTALL):
         flags = match[1][0]
         is_mpeg2 = (flags & 0xC0) == 0x80
-        if is_mpeg2 and flags & 0x30:
+        is_scrambled = bool(flags & 0x30)
+        if is_mpeg2 and is_scrambled:
             return True
     return False

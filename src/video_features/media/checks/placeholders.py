@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ...storage.atomic_write import Readable
 
-# {the start of the file: the cause and the next step}
+# Maps the first bytes of a pointer file to the error message.
 POINTERS = {
     b"version https://git-lfs.github.com/": "a Git LFS pointer, not the file itself; run `git lfs pull` to get it",
     b"/annex/objects/": "a git-annex pointer, not the file itself; run `git annex get` to get it",
@@ -17,7 +17,7 @@ def describe_pointer(head: bytes) -> str:
 
 
 def describe_pointer_file(path: Readable) -> str:
-    """Like `describe_pointer`, for a file that could not be decoded."""
+    """Return an error message if the file is a Git LFS or git-annex pointer. Otherwise, return an empty string."""
     try:
         with path.open("rb", buffering=0) as file:
             return describe_pointer(file.read(max(map(len, POINTERS))))

@@ -1,6 +1,7 @@
-"""Detects missing bytes at the end of a file: its last element extends beyond the end of the file.
+"""Detects truncated files, in which the last box, chunk or packet extends beyond the end of the file.
 
-The declared duration cannot decide this, because cutting tools copy it unchanged and some clocks do not start at 0.
+A stream that ends before its declared duration does not prove truncation. Some cutting tools keep the duration of the
+original file, and some files have timestamps that do not start at 0.
 """
 
 from __future__ import annotations

@@ -91,7 +91,7 @@ class Container:
 
     @property
     def clock_start(self) -> Fraction:
-        """The start of the container in seconds on its own clock."""
+        """The container's first timestamp in seconds, as stored in the file. It need not be 0."""
         return (self.handle.start_time or 0) * MICROSECOND
 
     @property
@@ -115,7 +115,8 @@ class Container:
             return int(stream.start_time)  # an implausible clock, as in a Theora file that was cut
         start: Fraction = self.clock_start / stream.time_base
         if stream.start_time is not None and abs(stream.start_time - start) * stream.time_base < MICROSECOND:
-            return int(stream.start_time)  # the container starts with this stream, but stores that less precisely
+            # This stream starts the container, and its start time is more precise than the container's microseconds.
+            return int(stream.start_time)
         return round(start)
 
     def to_seconds(self, stream: Any, ticks: int) -> Fraction:
@@ -202,7 +203,10 @@ def to_binary_file(file: AvInput) -> IO[bytes]:
 
 @contextmanager
 def _borrow_binary_file(file: AvInput) -> Iterator[IO[bytes]]:
-    """Like `to_binary_file`, but afterward close the path or restore the open file's position."""
+    """Yield a binary file at offset 0.
+
+    Afterward, close the file if it was opened here, or else restore its position.
+    """
     position = None if isinstance(file, str) else file.tell()
     binary = to_binary_file(file)
     try:
@@ -216,7 +220,7 @@ def _borrow_binary_file(file: AvInput) -> Iterator[IO[bytes]]:
 
 @contextmanager
 def close_on_error(file: IO[bytes]) -> Iterator[IO[bytes]]:
-    """Close a file if the block raises, before a new source has taken ownership of it."""
+    """Close the file if the block raises an exception. On success, the file stays open for its new owner."""
     try:
         yield file
     except BaseException:
@@ -234,7 +238,8 @@ def iter_packets(container: InputContainer, *streams: Any, ends: dict[Any, int] 
 
     If given, `ends` is updated with the end of each stream's latest packet, in ticks.
     """
-    with suppress(IndexError):  # PyAV raises it when it flushes a late stream, after all others
+    # PyAV raises IndexError when it flushes a stream that appeared mid-file. The other streams are complete by then.
+    with suppress(IndexError):
         for packet in container.demux(*streams):
             if ends is not None and packet.pts is not None:
                 end = packet.pts + (packet.duration or 0)
@@ -257,9 +262,10 @@ def ffmpeg_error_text(error: Exception) -> str:
 
 
 def _avoid_logging_deadlock() -> None:
-    """Turn off the logging of PyAV 17, the last for Python 3.10. Importing an older torchvision turns it on.
+    """Turn off FFmpeg logging in PyAV 17, where it can deadlock. Importing an older torchvision turns logging on.
 
-    That version frees a decoder while it holds the GIL, and so waits forever for a thread that is logging an error.
+    PyAV 17, the last version for Python 3.10, holds the GIL while it waits for a decoder's threads to end. A decoder
+    thread that logs an error needs the GIL, so neither can continue.
     """
     if av.__version__.startswith("17.") and av.logging.get_level() is not None:
         av.logging.set_level(None)

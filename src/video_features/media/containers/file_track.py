@@ -32,10 +32,10 @@ TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
 # Without proof that bytes are missing, a stream may end this many seconds before its declared end.
 MAX_MISSING_SECONDS = 1
-# This much may be undecodable at either end of a stream, because recordings are cut mid-packet.
+# The seconds that may be undecodable at the start or end of a stream, because recordings are often cut mid-packet.
 MAX_LOST_SECONDS = Fraction(1, 4)
 END_ROUNDING_SECONDS = Fraction(1, 40)  # an intact stream may end this early: less than a frame, or one AAC packet
-MAX_INDEX_MISMATCH_SAMPLES = 2  # an MP4 index that is this close to the header confirms it
+MAX_INDEX_MISMATCH_SAMPLES = 2  # the durations in an MP4 file's index and header may differ by this many samples
 BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal here, so MAX_LOST_SECONDS is tolerated mid-stream too
 
 
@@ -62,7 +62,8 @@ class FileTrack(Generic[S]):
         if stream.codec_context is None:
             raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
         if not stream.codec_context.is_open:  # another track may have decoded the stream
-            stream.thread_type = "SLICE" if container.is_live else "AUTO"  # each frame thread delays by a frame
+            # Frame threading adds one frame of latency per thread, so live streams use only slice threading.
+            stream.thread_type = "SLICE" if container.is_live else "AUTO"
         leak_after_fork(self)  # the decoder has threads
         self.container = container
         self.stream = stream
@@ -227,11 +228,12 @@ class FileTrack(Generic[S]):
             self._check_reaches_declared_end(end, declared)
 
     def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
-        """Warn if the stream ends early. Raise MediaError if truncation has cost more than `MAX_LOST_SECONDS`."""
+        """Warn if the stream ends early. Raise MediaError if the file is truncated by more than `MAX_LOST_SECONDS`."""
         if end + END_ROUNDING_SECONDS >= declared:
             return
         if end + MAX_LOST_SECONDS >= declared:
-            if self.lacks_bytes():  # a fragmented file declares only the fragments that it has, so more may be lost
+            # A fragmented file does not declare its missing fragments, so the loss may be larger than it seems.
+            if self.lacks_bytes():
                 self.container.warnings.add(f"the file is truncated: the {self.kind} ends at {float(end):.2f} s")
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
@@ -247,13 +249,14 @@ class FileTrack(Generic[S]):
         """Return whether more than `tolerance` seconds are really missing. The header alone is not trusted."""
         if end + tolerance >= declared:
             return False
-        if self._error is not None and not self._has_timestamps:  # garbage data yields no packets to compare with
+        # Without timestamps, the size of the loss cannot be measured, so assume that it is too large.
+        if self._error is not None and not self._has_timestamps:
             return True
         has_undecoded_packets = end + tolerance < self._packets_end
         return has_undecoded_packets or self._read_failed or is_truncated(self.container, self._last_packet)
 
     def _check_loss(self, ticks: int | None) -> None:
-        """After a decoding error, judge the data that was lost before the next good sample, whose PTS is `ticks`.
+        """Check how much data a decoding error has cost. `ticks` is the PTS of the next sample that was decoded.
 
         A short loss at either end of the stream, or anywhere in a broadcast, is a warning. Otherwise, raise MediaError.
         """
@@ -340,7 +343,10 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
 
 
 def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Exception | None) -> TrackSamples:
-    """Yield the samples that a track still holds at the end of the file, then a MediaError if it is incomplete."""
+    """Yield a track's buffered samples at the end of the file.
+
+    If the track is incomplete, the last item is a MediaError, which is yielded instead of raised.
+    """
     held = () if read_error is None else track.flush_after_error(read_error)
     try:
         for sample in chain(held, track.finish(file_end)):
@@ -351,5 +357,8 @@ def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Excepti
 
 
 def decode_track(track: FileTrack[Any]) -> Iterator[Any]:
-    """Yield every sample of one track from the container's current position, then a MediaError if decoding fails."""
+    """Yield every sample of one track from the container's current position.
+
+    If decoding fails, the last item is a MediaError, which is yielded instead of raised.
+    """
     return (sample for _, sample in decode_tracks(track.container, [track], [track]))

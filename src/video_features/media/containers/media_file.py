@@ -43,7 +43,7 @@ class MediaFile:
         self.location = identity.location
         self.container = self.container_class(file, identity, warnings, source_fps=source_fps)
         self.warnings = self.container.warnings
-        # Streams by selector and tracks by stream index, so that equal options share a track and its decoding.
+        # Cache the streams and tracks, so that callers with equal options share a track, which is decoded only once.
         self._video_streams: dict[str | None, Any] = {}
         self._audio_streams: dict[str | None, Any] = {}
         self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
@@ -112,7 +112,8 @@ class MediaFile:
     def _create_initial_handlers(self, tracks: Collection[Track]) -> dict[VideoFileTrack, DamagedFrameHandler]:
         """Return handlers for the tracks that need one before any frame is damaged.
 
-        With damaged=drop, each frame must be held back. A GPU decoder may have to hand over to the CPU.
+        With `damaged="drop"`, the handler keeps the last intact frame as a replacement. With GPU decoding, the handler
+        switches to the CPU if the GPU fails.
         """
         return {
             track: DamagedFrameHandler(track, self.segment)
@@ -123,7 +124,11 @@ class MediaFile:
     def _passes(
         self, tracks: Collection[Track], wants: FramePredicate | None, *, in_step: bool
     ) -> Iterator[TrackSamples]:
-        """Yield the passes over the file: seeking passes, one shared pass, then one for each remaining track."""
+        """Yield one iterator of samples for each pass over the file.
+
+        First, each track that can seek gets its own pass. The other tracks then share a sequential pass. Finally, the
+        file is reopened for each track that could not take part in the shared pass.
+        """
         pending = [track for track in tracks if isinstance(track, FileTrack)]
         if not in_step and not self.container.is_live:
             for track in pending.copy():
@@ -148,7 +153,7 @@ class MediaFile:
         wants: FramePredicate | None,
         pending: list[FileTrack[Any]],
     ) -> TrackSamples:
-        """Yield a track's frames by a method that skips decoding work. On success, remove the track from `pending`.
+        """Yield a track's frames, seeking past unneeded frames. If this works, remove the track from `pending`.
 
         Yields nothing if the entire video must be decoded. Audio never seeks: its decoder state, resampling and gap
         filling depend on everything before, so it is read from the beginning in a pass that decodes no frames.
@@ -158,7 +163,7 @@ class MediaFile:
         for reader in self._list_seeking_readers(track, wants):
             with closing(reader):
                 frame = next(reader, None)
-                if frame is None:  # this reader cannot be exact
+                if frame is None:  # a reader yields nothing if it cannot reproduce a full decode exactly
                     continue
                 if track.options.damaged == "drop" and isinstance(frame, Frame) and frame.is_damaged:
                     continue  # replacing this frame needs the previous frame, which the reader has skipped
@@ -169,7 +174,10 @@ class MediaFile:
                 return
 
     def _list_seeking_readers(self, track: VideoFileTrack, wants: FramePredicate | None) -> list[FramesOrError]:
-        """Return the generators to try, fastest first: only the wanted frames, or all from the segment's start."""
+        """Return the frame generators to try, fastest first.
+
+        `decode_sparsely` skips frames that `wants` rejects. `decode_from` only skips to the start of the segment.
+        """
         readers = []
         if wants is not None and track.options.damaged == "keep":  # "drop" and "fail" must see every frame
             readers.append(decode_sparsely(track, self.segment, wants))

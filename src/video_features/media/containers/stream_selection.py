@@ -24,9 +24,10 @@ PROBED_BYTES = 5_000_000
 def select_video_stream(container: Container, selector: str | None) -> Any:
     """Return the video stream with the index or language `selector`. Raises MediaError if it is missing or encrypted.
 
-    Without a selector, follow ffmpeg: the default stream unless another is much larger; among several or no defaults,
-    the largest, then the first. Cover art is never selected. Unlike in ffmpeg, single images and encrypted streams
-    rank last, and the default stream is selected even if it starts late in the file.
+    Without a selector, the choice follows the ffmpeg command: the stream that is flagged as default wins, unless
+    another stream has far more pixels. Otherwise the highest resolution wins, and then the lowest index. Cover art is
+    never selected. Unlike in ffmpeg, single images and encrypted streams rank last, and the default stream is selected
+    even if it starts late in the file.
     """
     streams = list(container.handle.streams.video)
     # Dependent streams are the tiles of an image, or enhancement layers.
@@ -50,7 +51,10 @@ def select_video_stream(container: Container, selector: str | None) -> Any:
 
 
 def select_audio_stream(container: Container, selector: str | None) -> Any:
-    """Like `select_video_stream`. Without a selector: the default stream, then the most channels, then the first."""
+    """Return the audio stream with the index or language `selector`. Raises MediaError if it is missing or encrypted.
+
+    Without a selector, prefer the stream that is flagged as default, then the most channels, then the lowest index.
+    """
 
     def rank(stream: Any) -> tuple[bool, bool, int]:
         return stream.codec_context is not None, _is_default(stream), _channel_count(stream)
