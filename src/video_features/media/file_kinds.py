@@ -101,8 +101,10 @@ def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
         return "image" if suffix in IMAGE_SUFFIXES else "other"
     head = file.read(SIGNATURE_BYTES)
     if suffix in SHARED_SUFFIXES:
+        # An empty `.ts` file is more likely TypeScript than a transport stream.
         is_text = TEXT.fullmatch(head) is not None or (not head and name.endswith(".ts"))
-        if is_text and not describe_pointer(head):  # a pointer file stands for a video, which is reported as missing
+        # A Git LFS pointer is text, but counts as a video so that the user gets an error about the missing content.
+        if is_text and not describe_pointer(head):
             return "text"
         if suffix != MODULE_SUFFIX:
             return "video"

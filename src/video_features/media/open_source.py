@@ -85,7 +85,7 @@ def _open_path(location: str, identity: Identity, fps: float | None, segment: Se
 
 
 def _get_resolved_path(location: str, identity: Identity) -> ResolvedPath:
-    """Return what `identify` has resolved, unless the caller opens another path, such as a downloaded copy."""
+    """Return `identity.resolved`, or resolve `location` again if it is a different path, such as a downloaded copy."""
     resolved = identity.resolved
     if isinstance(resolved, ArchiveMember):
         return resolved
@@ -96,7 +96,7 @@ def _get_resolved_path(location: str, identity: Identity) -> ResolvedPath:
 
 def _open_url(location: str, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
     file = open_remote(location)
-    if identity.size_bytes is None and is_http_url(location):  # the server was busy during `identify`
+    if identity.size_bytes is None and is_http_url(location):  # the size request in `identify` may have failed
         identity = replace(identity, size_bytes=file.seek(0, os.SEEK_END))
         file.seek(0)
     try:

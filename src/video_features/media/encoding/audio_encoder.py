@@ -19,12 +19,13 @@ AudioCodec = Literal["aac", "flac", "pcm_s24le", "pcm_f32le"]
 FALLBACK_SAMPLE_RATE = 48_000  # Hz, for audio at a rate that AAC does not support
 AAC_BITS_PER_CHANNEL = 96_000  # per second
 AAC_LAYOUTS = {"3.0", "4.0", "quad", "5.0", "5.0(side)"}
-# AAC keeps only the bass of a channel that is labeled LFE. A multitrack recorder's fourth microphone often has that
-# label, so these layouts suit AAC only if the source's codec has the same limit.
+# AAC low-pass filters the channel that is labeled as the subwoofer (LFE). In multitrack recordings, that channel is
+# often an ordinary microphone. So these layouts are encoded as AAC only if the source's codec has already filtered it.
 AAC_LFE_LAYOUTS = {"5.1", "5.1(side)", "7.1"}
 NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}
 MAX_FLAC_CHANNELS = 8
-MP4_FLAC_LAYOUTS = {*AAC_LFE_LAYOUTS, "6.1"}  # in MP4, FLAC stores only the channel count, which implies these
+# FLAC in MP4 stores only the channel count, so it preserves only the layouts that players assume for each count.
+MP4_FLAC_LAYOUTS = {*AAC_LFE_LAYOUTS, "6.1"}
 
 
 def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) -> AudioFrame:
@@ -35,7 +36,7 @@ def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) ->
 
 
 def choose_audio_codec(track: AudioFileTrack, *, has_video: bool) -> AudioCodec:
-    """Return the most widely supported codec that keeps all channels of a track, and its levels above full scale."""
+    """Return the most widely supported codec that keeps all channels, and does not clip floating-point PCM."""
     context = track.stream.codec_context
     codec = context.codec.canonical_name
     is_float = context.format is not None and context.format.name.startswith(("flt", "dbl"))
@@ -73,7 +74,7 @@ class AudioEncoder:
 
     @property
     def has_clipped(self) -> bool:
-        """Whether the codec has limited more peaks than lossy decoders normally add."""
+        """Whether encoding has clipped the audio. The few overshoots that lossy decoding causes do not count."""
         return self._codec != "pcm_f32le" and self._values_over_full_scale > MAX_OVERSHOOT * self._values_seen
 
     def write(self, waveform: npt.NDArray[np.float32], position: int, rate: int) -> None:
@@ -93,5 +94,5 @@ def _choose_layout(layout: str, channels: int, codec: AudioCodec) -> str:
     if channels <= 2:
         return "mono" if channels == 1 else "stereo"
     if codec == "aac":
-        return layout.removesuffix("(side)")  # AAC can describe that variant too, but few players read the description
+        return layout.removesuffix("(side)")  # AAC can also store the "(side)" variants, but few players support them
     return f"{channels} channels" if is_custom(layout) else layout

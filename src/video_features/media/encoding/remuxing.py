@@ -1,6 +1,6 @@
-"""Copies a time range without decoding it, into a container that holds its codecs and what the source declares.
+"""Copies the packets of a time range to a new file without re-encoding, and preserves the streams' metadata.
 
-The range is widened to what can be decoded alone:
+The range is extended until the copied packets can be decoded on their own:
 
 displayed    K b b P b b P b b K b b P        K: keyframe, b: needs the next P or K
 requested            [-----)
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 CHECKED_FRAMES = 32  # decoded to verify the order of the timestamps
 REENCODE_HINT = Hint("remove {copy} to re-encode it", copy=True)
 MP4_CODECS = {"h264", "hevc", "av1", "vp9", "mpeg4", "aac", "mp3", "opus", "flac", "ac3", "eac3", "alac"}
-# By FFmpeg's demuxer name, for codecs that neither Matroska nor MOV holds.
+# The output suffixes to try for each source format (FFmpeg's demuxer name) if Matroska and MOV cannot hold the codecs.
 SOURCE_SUFFIXES = {
     "asf": [".wmv"],
     "avi": [".avi"],
@@ -68,7 +68,8 @@ DISPLAY_UNIT = bytes.fromhex("54B2")
 VOID = bytes.fromhex("EC")
 ASPECT_RATIO_UNIT = b"\3"
 MAX_ASPECT_DENOMINATOR = 1 << 16
-HEADER_PLACEHOLDER = " " * 256  # room for the display size, and for longer size fields in the other elements
+# A dummy track title. It reserves the header bytes that `_write_display_size` later overwrites.
+HEADER_PLACEHOLDER = " " * 256
 
 
 @dataclass(frozen=True)
@@ -105,7 +106,7 @@ class CopyPlanner:
         self._rank = {packet: rank for rank, packet in enumerate(index.display_order)}  # {packet: display index}
 
     def plan(self, segment: Segment) -> CopyRange | None:
-        """Return the packets for a segment, or None if it has no frame that follows a keyframe.
+        """Return the packets to copy for a segment, or None if it is empty or ends before the first keyframe.
 
         Raises:
             MediaError: The segment reaches the missing part of a truncated file, or has faulty timestamps.
@@ -117,7 +118,7 @@ class CopyPlanner:
         if not wanted:
             return None
         first_pts = index.pts[index.display_order[wanted[0]]]
-        # The last keyframe that is displayed no later than the first wanted frame, and its display index.
+        # Find the last keyframe at or before the first wanted frame. `first` is this keyframe's index in display order.
         earlier_keyframes = bisect_right(index.keyframes, first_pts, key=index.pts.__getitem__)
         keyframe = index.keyframes[max(0, earlier_keyframes - 1)]
         first = bisect_left(index.display_order, index.pts[keyframe], key=index.pts.__getitem__)
@@ -166,7 +167,7 @@ class CopyPlanner:
 
 
 class Remuxer:
-    """Writes the packets of one range to a file, in which its first frame is at 0 s. See `choose_suffix`."""
+    """Writes the packets of a `CopyRange` to a file, with timestamps shifted so that the first frame is at 0 s."""
 
     def __init__(
         self, path: Path, suffix: str, span: CopyRange, video: VideoFileTrack, audio: AudioFileTrack | None
@@ -199,7 +200,8 @@ class Remuxer:
             return
         start = self._source.to_seconds(packet.stream, packet.pts)
         length = (packet.duration or 0) * packet.time_base
-        if self._span.start_seconds <= start + 2 * length and start < self._span.end_seconds:
+        next_packet_end = start + 2 * length
+        if self._span.start_seconds <= next_packet_end and start < self._span.end_seconds:
             pts = round((start - self._span.start_seconds) / packet.time_base)
             self._write("audio", packet, pts, pts, packet.duration or 0)
             self.has_audio = True
@@ -214,7 +216,7 @@ class Remuxer:
         self._container.close()
 
     def _write(self, kind: str, packet: Packet[Any], pts: int, dts: int, duration: int) -> None:
-        copy = Packet(bytes(packet))  # overlapping ranges share the original
+        copy = Packet(bytes(packet))  # do not modify the packet, because overlapping ranges also write it
         copy.stream, copy.time_base, copy.is_keyframe = self._streams[kind], packet.time_base, packet.is_keyframe
         copy.pts, copy.dts, copy.duration = pts, dts, duration
         for side_data in packet.iter_sidedata():  # such as WebM's alpha channel
@@ -223,7 +225,7 @@ class Remuxer:
 
 
 def get_pixel_aspect(track: VideoFileTrack) -> Fraction:
-    """Return the pixel aspect ratio. As in FFmpeg, the container's overrides the codec's."""
+    """Return the pixel aspect ratio. As in FFmpeg, the container's ratio takes precedence over the codec's ratio."""
     return Fraction(track.stream.sample_aspect_ratio or track.stream.codec_context.sample_aspect_ratio or 1)
 
 
@@ -275,14 +277,17 @@ def _decodes_in_order(track: VideoFileTrack) -> bool:
 
 
 def _derive_dts(pts: list[int]) -> list[int]:
-    """Return ascending decoding times, none after its presentation time. Matroska does not store any."""
+    """Compute an increasing DTS for each packet, such that DTS ≤ PTS. Matroska files store no DTS to copy."""
     ascending = sorted(pts)
     delay = max(earliest - own for earliest, own in zip(ascending, pts, strict=True))
     return [ticks - delay for ticks in ascending]
 
 
 def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: str, scratch: Path) -> bool:
-    """Write a short trial copy, and check that it decodes like the source. Muxers accept codecs that they garble."""
+    """Return whether a short trial copy in the format of `suffix` decodes like the source.
+
+    The trial is necessary because some muxers accept a codec without an error, and then write an unreadable file.
+    """
     with video.container.reopen() as source:
         streams = [source.handle.streams[track.stream.index] for track in (video, audio) if track is not None]
         packets = _read_first_packets(source.handle, streams)
@@ -370,7 +375,9 @@ def _needs_display_size(video: VideoFileTrack, suffix: str) -> bool:
 
 
 def _write_display_size(path: Path, pixel_aspect: Fraction) -> None:
-    """Declare a pixel aspect ratio in a Matroska file. The track's placeholder title makes room, so nothing moves:
+    """Write a pixel aspect ratio into the header of a finished Matroska file.
+
+    The new elements take the space of the track's placeholder title, so the rest of the file does not move:
 
     before    [title ..........] [other] [Video: size]
     after     [other] [Video: size, display size] [Void]
@@ -396,12 +403,13 @@ def _write_display_size(path: Path, pixel_aspect: Fraction) -> None:
         video[DISPLAY_UNIT] = ASPECT_RATIO_UNIT
         track[MATROSKA_VIDEO] = _encode_elements(video)
         del track[TRACK_NAME]
-        track[VOID] = b""  # so that the next line counts its header
+        # Pad the track to its old size with a Void element. Add the element empty first, so that its header is counted.
+        track[VOID] = b""
         track[VOID] = bytes(entry.end - entry.start - len(_encode_elements(track)))
         file.seek(entry.start)
         file.write(_encode_elements(track))
 
 
 def _encode_elements(elements: dict[bytes, bytes]) -> bytes:
-    """Return EBML elements whose sizes take four bytes, the first of which marks that length."""
+    """Serialize `{ID: payload}` as EBML elements. Each size field has four bytes, which bit 28 signals."""
     return b"".join(name + struct.pack(">I", 1 << 28 | len(payload)) + payload for name, payload in elements.items())

@@ -1,6 +1,6 @@
 """Encodes frames at their presentation times, which need not be evenly spaced.
 
-`FrameFormatter` first makes them upright, of one even size, and YUV 4:2:0 with the source's colors.
+`FrameFormatter` first rotates the frames, gives them the same even size, and converts them to YUV 4:2:0.
 """
 
 from __future__ import annotations
@@ -24,19 +24,20 @@ from ..source import DecodedFrame, Frame
 MAX_TIMESCALE = 60_000  # ticks per second; about the finest that MPEG-4 Part 2 allows
 MAX_RATE_DENOMINATOR = 1001  # the denominator of the NTSC rates
 COLOR_TAGS = ("colorspace", "color_range", "color_primaries", "color_trc")
-# The index comes first, so that playback can start during a download. Edit lists are in milliseconds by default, which
-# can hide a short last frame.
+# `faststart` puts the index first, so that playback can start during a download. `movie_timescale` makes edit lists
+# more precise than the default milliseconds, whose rounding can hide a short last frame.
 MP4_OPTIONS = {"movflags": "faststart", "movie_timescale": str(MAX_TIMESCALE)}
-# The other muxers are named after their suffix.
+# FFmpeg's muxer names, for the suffixes whose muxer is not simply named after the suffix.
 MUXERS = {".mkv": "matroska", ".ts": "mpegts", ".m2ts": "mpegts", ".wmv": "asf"}
 MUXER_OPTIONS = {
-    ".mp4": {**MP4_OPTIONS, "strict": "unofficial"},  # or 360°, 3D and Dolby Vision metadata are dropped
+    # Without "unofficial", FFmpeg drops 360°, 3D and Dolby Vision metadata.
+    ".mp4": {**MP4_OPTIONS, "strict": "unofficial"},
     ".mov": MP4_OPTIONS,
     ".mkv": {"write_crc32": "0"},  # `Remuxer` may edit the header
     ".m2ts": {"mpegts_m2ts_mode": "1"},
     ".wav": {"rf64": "auto"},  # for more than 4 GB
 }
-DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # every later file would fail too
+DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # a full or read-only disk, which affects every output
 
 Size = tuple[int, int]  # width, height
 
@@ -58,7 +59,7 @@ class VideoEncoder:
 
     Args:
         like: A frame with the size, pixel format, color tags and interlacing of all frames.
-        fps: The nominal frame rate. Its multiples are stored exactly, and other times to about 20 µs.
+        fps: The nominal frame rate. Multiples of 1 / fps are stored exactly, and other times to about 20 µs.
         options: The codec's options, such as `crf`.
         pixel_aspect: The width of a pixel divided by its height.
     """
@@ -104,7 +105,8 @@ class VideoEncoder:
 
     def _mux(self, packets: Iterable[Packet[Any]]) -> None:
         for packet in packets:
-            packet.duration = self._durations.pop(packet.pts)  # the last frame has no successor to imply it
+            # Without a duration, the muxer cannot tell when the last frame ends.
+            packet.duration = self._durations.pop(packet.pts)
             self._container.mux(packet)
 
 

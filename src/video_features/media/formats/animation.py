@@ -113,18 +113,21 @@ class Animation(Stills):
     def samples(
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | MediaError]]:
-        """Yield every page for each of the image's own `tracks`.
+        """Yield every frame of the image file, once for each of `tracks` that belongs to this source.
 
-        `wants` and `in_step` are ignored: a page builds on the previous one, and there is no audio to interleave.
+        `wants` and `in_step` are ignored: each frame depends on the previous frame, and there is no audio.
         """
-        for track in self._active(tracks):  # one pass per track, because decoding a page consumes it
+        for track in self._active(tracks):  # one pass per track, because rendering needs a frame that is not loaded yet
             for sample in self._frames(track._renderer):
                 yield track, sample
                 if track not in tracks:
                     break
 
     def _frames(self, renderer: Renderer) -> Iterator[Frame | MediaError]:
-        """Yield every page, then a MediaError if decoding fails. 16-bit color is read from two copies of the image."""
+        """Yield every frame. If decoding fails, the last item is a MediaError.
+
+        `render_image` decodes 16-bit color twice, so the file can be open as two Pillow images, numbered 0 and 1.
+        """
 
         @cache
         def open_copy(copy: int) -> PIL.Image.Image:  # the argument serves only as the cache key

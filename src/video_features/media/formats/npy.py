@@ -15,7 +15,10 @@ NPY_SUFFIX = ".npy"
 
 
 def load_npy(file: Path | IO[bytes], location: str) -> npt.NDArray[Any]:
-    """Load an array, never a pickle, and close the file. Raises MediaError if it is invalid."""
+    """Load an array from a path, or from an open file, which is then closed.
+
+    Raises MediaError if the file is invalid or contains pickled objects.
+    """
     try:
         if isinstance(file, Path):
             return np.asarray(np.lib.format.open_memmap(file, mode="r"))

@@ -43,7 +43,7 @@ M3U = rb"#extm3u"
 PLAYLIST_MESSAGES = {
     M3U: f"a playlist (M3U), {PASS_FILES_HINT}",
     rb"\[playlist\]": f"a playlist (PLS), {PASS_FILES_HINT}",
-    # It can list itself, and FFmpeg would then open files until the process runs out of file handles.
+    # An ffconcat file can list itself, and FFmpeg would then open files until the process runs out of file handles.
     rb"ffconcat": "a list of files for FFmpeg, not a video; pass the files themselves",
     rb"<[^>]*>?\s*(<!--.*-->\s*)?<?mpd\b": f"a playlist (DASH); {SAVE_AS_FILE_HINT}",
     rb"<[^>]*>?\s*<?smoothstreamingmedia\b": f"a playlist (Smooth Streaming); {SAVE_AS_FILE_HINT}",
@@ -53,7 +53,8 @@ PLAYLIST_MESSAGES = {
 SNIFF_BYTES = 1024  # read from the start of a file to recognize its kind
 MAX_PLAYLIST_BYTES = 32 << 20  # ten times the size of a day of two-second segments
 MAX_AUDIO_RENDITIONS = 100
-# FFmpeg rejects unusual extensions to avoid opening arbitrary files. Here it opens no files at all.
+# By default, FFmpeg rejects segments with unusual extensions, so that a playlist cannot make it open arbitrary files.
+# That check is turned off, because `HlsPlaylist` opens all segments on FFmpeg's behalf.
 HLS_DEMUXER_OPTIONS = {
     "allowed_extensions": "ALL",
     "extension_picky": "0",
@@ -65,7 +66,11 @@ ATTRIBUTE = re.compile(r'([A-Z0-9-]+)=("[^"]*"|[^,]*)')
 
 
 def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, warnings: SourceWarnings) -> AvInput:
-    """Return an `HlsPlaylist` for HLS, and a file that is not a playlist unchanged. Raises MediaError otherwise."""
+    """Wrap an HLS playlist in `HlsPlaylist`. A file that is not a playlist is returned unchanged.
+
+    `head` is the file's first bytes. Raises MediaError for other playlist formats, such as DASH.
+    """
+    # Remove a UTF-8 byte order mark.
     head = head.removeprefix(b"\xef\xbb\xbf").lstrip().lower()
     message = next((text for start, text in PLAYLIST_MESSAGES.items() if re.match(start, head, re.DOTALL)), None)
     if url.partition("?")[0].lower().endswith(".m3u"):  # may be a bare list of file names
@@ -156,7 +161,10 @@ class HlsPlaylist(io.BytesIO):
         return self._add_placeholder(self._rewrite_media_playlist(text, _follow_redirects(url)), ".m3u8")
 
     def _rewrite_media_playlist(self, text: str, base: str) -> bytes:
-        """Replace the URIs of a media playlist at the URL `base` with placeholders, and make sure that it ends."""
+        """Replace the URIs in a media playlist with placeholders. Relative URIs are resolved against `base`.
+
+        A missing end tag is added, so that FFmpeg does not wait for more segments. A remote live stream is an error.
+        """
         output: list[str] = []
         to_placeholder = partial(self._to_placeholder, base=base)
         lines = _split_lines(text)
@@ -236,6 +244,7 @@ class _SegmentOpener:
     def __call__(self, url: str, flags: int, options: Mapping[str, str]) -> IO[bytes]:
         if self._has_ended:
             return io.BytesIO()
+        # Stays True if opening the segment fails.
         self._has_ended = True
         try:
             segment = self._playlist.open_segment(url, options)

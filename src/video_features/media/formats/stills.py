@@ -243,8 +243,10 @@ def _check_no_other_media(listed: FolderImages, location: str) -> None:
 def _check_one_series(names: list[str], location: str) -> None:
     templates = find_overlapping_series(names)
     if templates:
-        first = templates[0]
-        hint = either(f"choose one, as in {location}/{first}", Hint("for all folders with {pattern}", pattern=first))
+        example = templates[0]
+        hint = either(
+            f"choose one, as in {location}/{example}", Hint("for all folders with {pattern}", pattern=example)
+        )
         raise MediaError(f"{location}: several series of images, not one video ({', '.join(templates)})", hints=[hint])
 
 
@@ -308,7 +310,9 @@ def render_image(
         return renderer.render(_pixels(image), tags)
     if renderer.options.bit_depth is None:
         pixels = _pixels(image)
-        # This only checks for unused upper bits. The factor is not 256, because Pillow rounds a PPM's values up.
+        # Without `bit_depth`, this call only records the brightest value, to warn about frames that are nearly black.
+        # Pillow has reduced the samples to 8 bits, so scale them back. It rounds PPM values, such as the 12-bit maximum
+        # 4095 to 16. Multiplying by 256 would give 4096, which needs 13 bits, so multiply by 255.
         renderer.apply_bit_depth([pixels[..., :3].astype(np.uint16) * 255])
         return renderer.render(pixels, tags)
     channels, byte_order = match.groups()

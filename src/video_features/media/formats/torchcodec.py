@@ -39,6 +39,7 @@ class DecoderFrames(Stills):
             active = self._active(tracks)
             if not active:
                 return
-            rgb, _, _ = self._video.read_frame(index)  # in order and in this thread, or the decoder would seek
+            # Decode now: lazy decoding in other threads would request frames out of order, which makes torchcodec seek.
+            rgb, _, _ = self._video.read_frame(index)
             for track in active:
                 yield track, Frame(start, end, rgb.view, (rgb.shape[0], rgb.shape[1]))

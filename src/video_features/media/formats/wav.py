@@ -34,7 +34,7 @@ MIN_UNKNOWN_SIZE = 0x7FFFF000
 MIN_UNKNOWN_LARGE_SIZE = 1 << 62  # in RF64 and W64
 PCM, IEEE_FLOAT, A_LAW, MU_LAW, EXTENSIBLE = 1, 3, 6, 7, 0xFFFE  # format tags
 CONSTANT_RATE_TAGS = (PCM, IEEE_FLOAT, A_LAW, MU_LAW)
-NEGLIGIBLE_SECONDS = 0.01  # this much trailing data is a tag without a chunk header, not audio
+NEGLIGIBLE_SECONDS = 0.01  # extra data after the declared end is ignored if it is this short, as it is probably a tag
 SIZE_MODULUS = 1 << 32
 UNKNOWN_SIZE = 0xFFFFFFFF
 MAX_BLOCK_ALIGN = 0xFFFF
@@ -48,7 +48,7 @@ TRAILING_CHUNK = re.compile(
     rb"LIST|id3 |ID3 |bext|cue |iXML|_PMX|smpl|inst|fact|PEAK|JUNK|junk|PAD |FLLR|axml|chna|minf|acid|afsp"
 )
 SEARCHED_BYTES = 4 << 20
-CHECKED_BYTES = 1 << 12  # at each sampled place in the audio
+CHECKED_BYTES = 1 << 12  # `_sample_blocks` reads CHECKED_BYTES at each of about CHECKED_PLACES places in the audio
 CHECKED_PLACES = 32
 
 
@@ -210,7 +210,8 @@ def _build_aifc_header(fmt: WavFormat, size: int) -> bytes:
     """Return an AIFF-C header for `size` bytes of RIFX (big-endian WAV) audio, which FFmpeg reads as little-endian."""
     bits = min(64, 8 * fmt.block_align // max(1, fmt.channels))
     exponent = max(0, fmt.rate.bit_length() - 1)
-    rate = struct.pack(">HQ", 16383 + exponent, fmt.rate << 63 - exponent)  # an 80-bit float
+    # AIFF stores the rate as an 80-bit float: an exponent with a bias of 16383, and a 64-bit mantissa.
+    rate = struct.pack(">HQ", 16383 + exponent, fmt.rate << 63 - exponent)
     integer_codec = b"raw " if bits == 8 else b"NONE"  # 8-bit samples are unsigned
     codec = b"fl%d" % bits if fmt.encoding == IEEE_FLOAT else integer_codec
     common = struct.pack(">HIH", fmt.channels, size // max(1, fmt.block_align), bits) + rate + codec + bytes(2)
@@ -239,7 +240,8 @@ def _detect_format(file: IO[bytes], header: WavHeader, file_bytes: int, warnings
 def _detect_sample_bytes(file: IO[bytes], header: WavHeader, file_bytes: int) -> int | None:
     """Return the bytes that one sample occupies, or None if the format is best left to FFmpeg.
 
-    The header implies this size twice, by its block size and by its bits. If the two disagree, the audio decides.
+    The size can be derived from two header fields, `block_align` and `bits`. If `block_align` implies larger samples,
+    the audio data is inspected to see whether the samples really are padded with zeros.
     """
     fmt = header.format
     size_by_block, remainder = divmod(fmt.block_align, fmt.channels)
@@ -268,14 +270,17 @@ def _are_cool_edit_floats(fmt: WavFormat, declared: int, blocks: npt.NDArray[np.
 
 
 def _sample_blocks(file: IO[bytes], start: int, end: int, block: int) -> npt.NDArray[np.uint8]:
-    """Return complete blocks from several places between two offsets."""
-    size = CHECKED_BYTES // block * block or block
-    step = max(size, (end - start) // CHECKED_PLACES // block * block)
+    """Read and concatenate short, evenly spaced pieces of the file between the offsets `start` and `end`.
+
+    The pieces are aligned to `block` bytes, so that no audio sample is split.
+    """
+    piece_bytes = max(1, CHECKED_BYTES // block) * block
+    step = max(piece_bytes, (end - start) // CHECKED_PLACES // block * block)
     data = bytearray()
-    last = start + max(0, end - start - size) // block * block
-    for position in (*range(start, last, step), last):
+    last_position = start + max(0, end - start - piece_bytes) // block * block
+    for position in (*range(start, last_position, step), last_position):
         file.seek(position)
-        data += file.read(size)
+        data += file.read(piece_bytes)
     return np.frombuffer(bytes(data[: len(data) // block * block]), np.uint8)
 
 
@@ -309,7 +314,8 @@ def _is_data_end(file: IO[bytes], position: int, file_bytes: int) -> bool:
     """Return True if the file ends, or another chunk begins, at this offset."""
     file.seek(position)
     after = file.read(32)
-    if TRAILING_CHUNK.match(after) or TRAILING_CHUNK.match(after, 1):  # even if that chunk is truncated
+    # A known chunk name is enough, even if the chunk is truncated. One padding byte may precede the name.
+    if TRAILING_CHUNK.match(after) or TRAILING_CHUNK.match(after, 1):
         return True
     # A W64 chunk is aligned to 8 bytes. Its size follows a 16-byte GUID, and includes that 24-byte header.
     (size,) = struct.unpack_from("<Q", after.ljust(32, b"\0"), -position % 8 + 16)

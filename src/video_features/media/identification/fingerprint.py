@@ -15,8 +15,8 @@ from ..sources.source_paths import ArchiveMember, FileVersion, VersionedPath
 from .identity import Identity
 from .sample_digest import hash_samples
 
-SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
-SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
+SMALL_FILE_BYTES = 1 << 20  # files up to this size are always hashed: FFmpeg reads about as much just to open them
+SECONDS_READ_PER_SEEK = 10  # how much video a seek is assumed to read, if keyframes are far apart
 
 
 class Content(FileFacts, Protocol):
@@ -30,16 +30,19 @@ class Content(FileFacts, Protocol):
 
 
 def may_be_same_content(saved: Content, current: Content) -> bool:
-    """Return False if the sizes or the samples differ. This reads a few kilobytes at most."""
+    """Return False if the file sizes or the sample digests differ. This reads only three small blocks of the file."""
     if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
         return False
     return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
 
 
 def is_same_content(saved: Content, current: Content) -> bool:
-    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if necessary.
+    """Return whether a video has the same content as when its outputs were saved.
 
-    Only the SHA-256 is proof: files from one archive can share their size, their time and their samples.
+    Videos are compared by SHA-256 or, if either hash is unavailable, by modification time. The file is read in full
+    only if the cheaper checks find no difference.
+
+    Only the SHA-256 is proof: files from the same archive can have equal sizes, times and sample digests.
     """
     if not may_be_same_content(saved, current):
         return False
@@ -53,7 +56,7 @@ def is_same_content(saved: Content, current: Content) -> bool:
 def reads_most_of_file(
     settings: Mapping[str, Any], size_bytes: int | None, seconds_read: float | None, duration: float | None
 ) -> bool:
-    """Return whether an extraction reads so much of a file that reading all of it for its SHA-256 adds little.
+    """Return whether an extraction reads at least half of a file, so that hashing the entire file adds little I/O.
 
     Args:
         settings: The recorded settings of the feature.
@@ -68,7 +71,8 @@ def reads_most_of_file(
     seconds = duration if seconds_read is None else seconds_read
     num_frames = settings.get("extraction_total")
     if not num_frames:
-        fps = settings.get("extraction_fps") or 1  # one frame per second already reads everything
+        # Without a rate, all frames are read. 1 fps gives the same estimate, as it already reads the entire file.
+        fps = settings.get("extraction_fps") or 1
         num_frames = seconds * fps
     decoded_seconds = min(seconds, num_frames * SECONDS_READ_PER_SEEK)
     return decoded_seconds >= duration / 2
@@ -90,6 +94,7 @@ class Fingerprint:
 
     def __post_init__(self) -> None:
         packed = self.identity.packed
+        # A member of a local compressed archive was already hashed when the archive was listed.
         if packed is not None and self.modified_ns is not None and packed.members[0].sha256 is not None:
             self.digests = {"sample": packed.members[0].sample_digest, "sha256": packed.members[0].sha256}
 

@@ -1,4 +1,4 @@
-"""Identifies a source without decoding it: its output name, and the size and time that reveal a change."""
+"""Finds a source's output name, size and modification time without decoding it."""
 
 from __future__ import annotations
 
@@ -114,8 +114,8 @@ class Identity:
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. A member of an archive
             has the archive's time. None unless the source is local.
         is_stills: True for an image folder, a multi-page TIFF, raw MJPEG or an array, which have no frame rate.
-        inode: The inode number. A new number suggests that another file of equal size and time has taken the path.
-        changed_ns: The ctime, which confirms what a new inode number suggests.
+        inode: The inode number. If it changes, another file of equal size and time may have replaced the file.
+        changed_ns: The ctime in nanoseconds. If both the inode number and the ctime change, the file was replaced.
         resolved: What the source's path refers to. None for a source in memory.
     """
 
@@ -131,7 +131,7 @@ class Identity:
 
     @property
     def packed(self) -> PackedVideo | None:
-        """For a video in an archive, where its bytes are."""
+        """The object that reads the video from its archive, or None if the video is not in an archive."""
         return self.resolved.packed if isinstance(self.resolved, ArchiveMember) else None
 
     @property
@@ -182,8 +182,8 @@ def identify(
 
 
 def _identify_local(location: str, get_address: Callable[[str], str]) -> Identity:
-    """Identify a file, which takes one `stat`, or a folder or series of frames."""
-    # Building a Path takes longer than all the rest, so it is done only if it might change the string.
+    """Identify a local file, an image folder or a numbered series of images. A file costs a single `stat` call."""
+    # Creating a Path is the slowest step of this function, so do it only if the string needs normalizing.
     folder, name = os.path.split(location)
     file = location
     if not name.strip(".") or ":" in folder:  # ends with `/`, `.` or `..`, or may be a `file://` URL
@@ -218,13 +218,13 @@ def _identify_local(location: str, get_address: Callable[[str], str]) -> Identit
 
 
 def get_stem(name: str) -> str:
-    """Return `Path(name).stem`."""
+    """Return the same as `Path(name).stem`, without the cost of creating a Path."""
     stem, _, suffix = name.rpartition(".")
     return stem if stem and suffix else name
 
 
 def _identify_member(location: str, member: MemberPath, get_address: Callable[[str], str]) -> Identity:
-    """Identify a path that seems to lead into an archive."""
+    """Identify a video whose path goes through an archive, such as `videos.zip/a.mp4`."""
     try:
         if is_remote(location):
             return _identify_remote_member(location, member)

@@ -11,24 +11,26 @@ from ...storage.atomic_write import Readable
 
 SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
 SAMPLE_DIGITS = 16
-PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
+# Marks an HLS playlist. Playlists are not hashed, because identical playlists in two folders are different videos.
+PLAYLIST_TAG = b"#EXT-X-"
 
 
 def hash_samples(files: Sequence[Readable]) -> str | None:
     """Hash a block each from the start, the middle and the end of the files. Returns None for an HLS playlist."""
     digest = hashlib.sha256()
 
-    def get_file_at(share: float) -> Readable:
-        return files[round(share * (len(files) - 1))]
+    def get_file_at(fraction: float) -> Readable:
+        return files[round(fraction * (len(files) - 1))]
 
-    # A share selects both the file and the position in it. Grouping opens a single file only once.
-    for path, shares in groupby((0, 0.5, 1), key=get_file_at):
+    # For each fraction, pick the file that far through the list, and the block that far through the file. `groupby`
+    # avoids opening the same file several times.
+    for path, fractions in groupby((0, 0.5, 1), key=get_file_at):
         with path.open("rb", buffering=0) as file:
             size = file.seek(0, os.SEEK_END)
-            for share in shares:
-                file.seek(round(share * max(0, size - SAMPLE_BYTES)))
+            for fraction in fractions:
+                file.seek(round(fraction * max(0, size - SAMPLE_BYTES)))
                 block = file.read(SAMPLE_BYTES)
-                if share == 0 and PLAYLIST_TAG in block:
+                if fraction == 0 and PLAYLIST_TAG in block:
                     return None
                 digest.update(block)
     return digest.hexdigest()[:SAMPLE_DIGITS]

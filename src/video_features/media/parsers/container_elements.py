@@ -65,7 +65,7 @@ def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
         for header in find_boxes(file, b"tkhd", within=track):
             file.seek(header.start)
             fields = file.read(24)
-            has_64_bit_times = fields[:1] == b"\1"  # version 1; two times precede the ID
+            has_64_bit_times = fields[:1] == b"\1"  # in version 1, the two timestamps before the ID have 64 bits
             id_bytes = fields[20:24] if has_64_bit_times else fields[12:16]
             if int.from_bytes(id_bytes, "big") == track_id:
                 return track
@@ -111,7 +111,8 @@ def parse_ebml_element(file: IO[bytes], at: int) -> tuple[Element, int]:
     """
     name = _read_vint(file, at)
     digits = _read_vint(file, at + len(name))
-    unknown = (1 << 7 * len(digits)) - 1  # all value bits; the highest set bit is the length marker
+    # Each byte of the size field has 7 value bits. If all value bits are set, the size is unknown.
+    unknown = (1 << 7 * len(digits)) - 1
     size = int.from_bytes(digits, "big") & unknown
     start = at + len(name) + len(digits)
     if size == unknown:

@@ -26,7 +26,7 @@ START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
 SPS_NAL_TYPE = 7
 SLICE_NAL_TYPES = (1, 2, 5)  # the H.264 units that have a slice header
-# All types of slices, and the types of parameter sets.
+# The NAL unit types that hold slices, and the types that hold parameter sets.
 H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
 HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
 CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
@@ -98,7 +98,8 @@ class FieldCoding:
 
     packets_per_frame: Fraction  # on average; more than 1
     fps: Fraction
-    time_scale: Fraction  # real seconds per timestamp second: 1/2 if each field was given a full frame's duration
+    # The factor that corrects the timestamps: 1/2 if each field was given a full frame's duration, otherwise 1.
+    time_scale: Fraction
 
     @classmethod
     def detect(cls, container: Container, stream: Any) -> FieldCoding | None:
@@ -117,7 +118,7 @@ class FieldCoding:
         rate = stream.codec_context.framerate  # if the bitstream declares a rate
         # Muxing a raw stream at its frame rate gives each field the duration of a frame, which halves the speed.
         has_half_speed = bool(rate) and abs(step * rate - 2) < TIME_SCALE_TOLERANCE
-        # If there is audio, it matches the timestamps, so they are kept.
+        # Correct the speed only if the video is the only stream. Otherwise it would lose sync with the audio.
         is_slowed = has_half_speed and len(container.handle.streams) == 1
         if is_slowed:
             container.warnings.add(
@@ -218,13 +219,14 @@ class _SliceHeaderParser:
     def drop_second_fields(self, packets: list[Packet[Any]]) -> list[Packet[Any]]:
         """Return one packet per frame. A second field has the same frame_num as the first, and the opposite parity."""
         kept = []
-        first: tuple[int, int] | None = None  # a field whose partner has not arrived yet
+        unpaired: tuple[int, int] | None = None  # a field whose partner has not arrived yet
         for packet in packets:
             field = self._parse_field(packet)
-            if first is not None and field == (first[0], 1 - first[1]):
-                first = None
+            # Compare (frame_num, bottom_field_flag).
+            if unpaired is not None and field == (unpaired[0], 1 - unpaired[1]):
+                unpaired = None
             else:
-                first = field
+                unpaired = field
                 kept.append(packet)
         return kept
 
@@ -245,10 +247,10 @@ def _skip_scaling_list(bits: _BitReader, size: int) -> None:
     """Read past an optional scaling list of `size` coefficients (ITU-T H.264, 7.3.2.1.1.1)."""
     if not bits.read_bits(1):
         return
-    last = following = 8
+    last_scale = next_scale = 8
     for _ in range(size):
-        if following:
+        if next_scale:
             code = bits.read_golomb()
             delta = (code + 1) // 2 if code % 2 else -(code // 2)  # a signed Exp-Golomb code
-            following = (last + delta) % 256
-        last = following or last
+            next_scale = (last_scale + delta) % 256
+        last_scale = next_scale or last_scale

@@ -1,4 +1,4 @@
-"""Finds alpha channels that are stored beside the video, where FFmpeg's default decoders do not see them.
+"""Finds alpha channels that are stored separately from the color data, which FFmpeg's default decoders ignore.
 
 WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a grayscale stream of its own.
 """

@@ -19,9 +19,11 @@ class Box(NamedTuple):
 
 
 def crop_to_box(frame: Frame, box: Box) -> Frame:
-    """Return a region of a frame. The result keeps the frame's `size`, because the whole frame stays in memory.
+    """Return the region of a frame that `box` selects.
 
-    Reading its pixels raises MediaError if the box extends beyond the frame.
+    `size` remains the full frame's height and width, because the full frame is what stays in memory.
+
+    Reading the result's pixels raises MediaError if the box extends beyond the frame.
     """
     pixels = LazyFrame(lambda: crop_rgb(frame.rgb, box), lambda: _crop_planes(frame.planes(), box))
     cropped = Frame(frame.seconds, frame.end_seconds, pixels, frame.size, is_keyframe=frame.is_keyframe)

@@ -45,15 +45,16 @@ class FrameConverter:
         self._cropper = None if margins is None else Cropper(margins, container.location)
         self._renderer = Renderer(options, container.warnings)
         self._stream_tags = ColorTags(stream.codec_context.color_primaries, stream.codec_context.color_trc)
-        self._renderer.needs_tone_mapping(self._stream_tags)  # warns in a dry run, too
+        # Called only for its warning about HDR, so that a dry run, which converts no frames, also shows the warning.
+        self._renderer.needs_tone_mapping(self._stream_tags)
         warn_about_dolby_vision(container, stream)
-        # A pool of idle reformatters. Sharing a single reformatter would serialize the threads. Thread-local
-        # reformatters would hang a forked process, which frees the other threads' objects and then waits for FFmpeg
-        # workers that it does not have.
+        # A pool of idle reformatters, so that several threads can convert frames at once. Thread-local storage would
+        # not be safe: a forked process frees the reformatters of the parent's other threads, and then waits forever for
+        # their FFmpeg worker threads, which do not exist after a fork.
         self._reformatters: deque[VideoReformatter] = deque()
         leak_after_fork(self._reformatters)
         self._display: tuple[int, Orientation] | None = None  # (rotation, orientation) of the latest frame
-        self._alpha_frame: VideoFrame | None = None  # of an AVIF or HEIC image
+        self._alpha_frame: VideoFrame | None = None  # the alpha channel of an AVIF or HEIC image
         self.needs_alpha_decoder = False  # True if `background` requires `create_webm_alpha_decoder`
         self._prepare_separate_alpha(container, stream)
 
@@ -66,7 +67,8 @@ class FrameConverter:
             self._renderer.warn_about_transparency()
         elif alpha_stream is None:
             self.needs_alpha_decoder = True
-            # The alpha decoder has no access to the container's rotation: its frames report 0.
+            # Frames from the alpha decoder always report a rotation of 0, so get the real orientation from the default
+            # decoder, and cache it for that rotation.
             self._display = (0, _read_orientation(decode_first_frame(container, stream)))
         elif alpha_stream.frames > 1:
             raise MediaError(
@@ -77,11 +79,14 @@ class FrameConverter:
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))
 
     def find_ignored_matrix(self, stream: Any) -> str:
-        """Return the color matrix that an SDR stream declares if BT.601 is used instead, or else an empty string."""
+        """Return the name of the stream's color matrix, such as "bt709", if conversion ignores it and uses BT.601.
+
+        Returns an empty string if the declared matrix is used, and for RGB, grayscale and HDR streams.
+        """
         format = stream.codec_context.format
         has_chroma = format is not None and not format.is_rgb and len(format.components) >= 3
-        is_followed = self._scaler is not None and self._scaler.is_tagged
-        if not has_chroma or is_followed or self._stream_tags.transfer in TRANSFER_NAMES:
+        uses_declared_matrix = self._scaler is not None and self._scaler.is_tagged
+        if not has_chroma or uses_declared_matrix or self._stream_tags.transfer in TRANSFER_NAMES:
             return ""
         return COLOR_MATRICES.get(int(stream.codec_context.colorspace), "")
 
@@ -164,7 +169,7 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
 def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str = "rgb24") -> VideoFrame:
     """Convert a frame to RGB with BT.601, regardless of its color tags.
 
-    This matches OpenCV before version 5, and so the reference implementation. PyAV's default varies by version.
+    This matches OpenCV before version 5, which the reference implementation uses. PyAV's default varies by version.
     """
     converted = reformatter.reformat(
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601
@@ -176,7 +181,8 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
     """Resize a frame with FFmpeg's bicubic filter and then convert it to RGB, which is much faster than the reverse.
 
     Returns:
-        uint8 (height, width, 3) as displayed, or None if the frame needs more than BT.601's matrix, as HDR does.
+        The rotated frame, uint8 (height, width, 3). None if the frame cannot be converted with the plain BT.601 matrix,
+            for example because it is HDR.
     """
     planes, decoded = frame.planes(), frame.decoded()
     if planes is None or decoded is None or planes.layout.matrix != BT601:
@@ -197,7 +203,7 @@ def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
     """If FFmpeg has left the last column of an odd-width frame uninitialized, copy the neighboring column into it.
 
-    Except on x86, FFmpeg's fast conversion writes only pairs of pixels. FFmpeg uses it for frames of even height.
+    For frames of even height, FFmpeg uses a fast RGB conversion that, except on x86, writes only pairs of pixels.
     """
     is_odd_width = converted.width % 2 == 1 and converted.width > 1
     if not is_odd_width or decoded.format.name not in PAIRWISE_FORMATS or get_architecture() == "x86_64":
@@ -211,7 +217,7 @@ def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
 def get_yuv_planes(
     decoded: VideoFrame, scaler: Scaler | None, orientation: Orientation = (False, ())
 ) -> YuvPlanes | None:
-    """Return a frame's YUV planes, or None if FFmpeg's conversion to RGB is more than a per-pixel matrix.
+    """Return a frame's YUV planes, or None if applying a color matrix to them would not reproduce FFmpeg's RGB.
 
     FFmpeg interpolates chroma if the height is odd, and converts the fields of interlaced frames separately.
     """
@@ -246,21 +252,24 @@ def get_gpu_planes(frame: VideoFrame) -> tuple[Tensor, Tensor, Tensor] | None:
         return None
     from torch.utils.dlpack import from_dlpack
 
-    # Pass a capsule: given the plane, PyTorch would specify a CUDA stream, which PyAV rejects. FFmpeg and PyTorch both
-    # use the default stream, so their accesses are ordered.
+    # Call `__dlpack__` here, because PyTorch would call it with a CUDA stream argument, which PyAV rejects. No
+    # synchronization is needed, because FFmpeg and PyTorch both use the default stream.
     y, uv = (from_dlpack(plane.__dlpack__()) for plane in frame.planes)
     return y, uv[..., 0], uv[..., 1]
 
 
 def frame_to_cpu(frame: VideoFrame) -> VideoFrame:
-    """Download a GPU frame as yuv420p, like the CPU decoder's output. From NV12, RGB would be rounded differently."""
+    """Copy a GPU frame to CPU memory. A CPU frame is returned unchanged.
+
+    The copy is yuv420p, like the CPU decoder's output, because converting the GPU's NV12 to RGB rounds differently.
+    """
     return frame.reformat(format="yuv420p", threads=1) if frame.format.name == CUDA_FORMAT else frame
 
 
 def frame_signature(decoded: VideoFrame) -> object:
     """Return a value that is equal for frames that display identically.
 
-    It includes the color tags and the orientation, which the pixels of a black frame would not reveal.
+    The value includes the color tags and the orientation, because the pixels of a black frame do not reveal them.
     """
     rgb = to_rgb_bt601(frame_to_cpu(decoded), VideoReformatter()).to_ndarray()
     return rgb.shape, rgb.tobytes(), decoded.colorspace, decoded.color_range, _read_orientation(decoded)

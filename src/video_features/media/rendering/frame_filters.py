@@ -16,7 +16,8 @@ from ..containers.container import FFMPEG_ERRORS, ffmpeg_error_text
 from ..source import ReadOptions
 from .container_crop import Margins
 
-ACCURATE_SCALE_FLAGS = "bicubic+accurate_rnd+full_chroma_int"  # otherwise, RGB can be darker than via a JPEG file
+# Without these flags, FFmpeg's rounding gives slightly darker RGB than saving the frame as JPEG and loading it.
+ACCURATE_SCALE_FLAGS = "bicubic+accurate_rnd+full_chroma_int"
 # FFmpeg's YCbCr → RGB matrices by their ITU-T H.273 code. FFmpeg uses BT.601 for any other code, or none.
 COLOR_MATRICES = {1: "bt709", 4: "fcc", 7: "smpte240m", 9: "bt2020", 10: "bt2020"}
 BT601 = "bt601"
@@ -87,8 +88,9 @@ class Cropper:
 class Scaler:
     """Resizes frames and converts them to RGB with FFmpeg's `scale` filter. Thread-safe.
 
-    `aspect` is the pixel aspect ratio to correct. See `ReadOptions` for the other options; `shorter_side` without
-    `through_jpeg` implies the tagged color matrix.
+    `aspect` is the pixel aspect ratio to correct. With `is_tagged`, frames are converted with the color matrix that the
+    video declares, instead of BT.601. Setting `shorter_side` without `through_jpeg` also turns `is_tagged` on.
+    `ReadOptions` describes these two options.
     """
 
     def __init__(
@@ -170,14 +172,20 @@ def _square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transpos
 
 
 def _size_with_shorter_side(width: int, height: int, side: int, *, round_to_nearest: bool) -> tuple[int, int]:
-    """Scale to a shorter side. The longer side is rounded down, or to the nearest pixel like `scale=-1:side`."""
+    """Return the (width, height) with the same aspect ratio whose shorter side is `side` pixels.
+
+    The longer side is rounded down by default. `round_to_nearest` matches FFmpeg's `scale=-1:side` instead.
+    """
     shorter, longer = sorted((width, height))
     longer = (side * longer + (shorter // 2 if round_to_nearest else 0)) // shorter
     return (side, longer) if width <= height else (longer, side)
 
 
 def _build_graph(location: str, setting: Setting, decoded: VideoFrame, *filters: tuple[str, str]) -> Graph:
-    """Build a graph of (name, options) filters for frames like `decoded`. Errors blame the given setting."""
+    """Build a chain of (name, options) filters for frames like `decoded`.
+
+    Error messages name `setting` as the cause.
+    """
     graph = Graph()
     try:
         graph.threads = 1  # worker threads would not survive a fork

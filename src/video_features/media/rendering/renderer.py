@@ -25,7 +25,8 @@ Floats = npt.NDArray[np.float32]
 
 PQ, HLG = 16, 18  # transfer characteristics in ITU-T H.273
 TRANSFER_NAMES = {PQ: "PQ", HLG: "HLG"}
-# Fixed, not taken from the file's metadata, so that equal frames give equal features in every container and segment.
+# The peak luminance that tone mapping assumes. The file's HDR metadata is ignored, so that identical frames give
+# identical features, even if remuxing or cutting has changed the metadata.
 PEAK_NITS = 1000
 # The luminance that counts as 1: the reference white of ITU-R BT.2408 for mobius, and FFmpeg's default for hable.
 WHITE_NITS = {"mobius": 203, "hable": 100}
@@ -67,13 +68,16 @@ class Renderer:
         return self.options.tone_map is not None
 
     def apply_bit_depth(self, planes: Sequence[npt.NDArray[np.uint16]]) -> None:
-        """Scale a frame's 16-bit color samples to the full range, in place. Without `bit_depth`, only check them."""
+        """Scale samples that use only the lowest `bit_depth` bits to the full 16-bit range, in place.
+
+        If `bit_depth` is not set, only record the largest value, for the warning about nearly black frames.
+        """
         peak = max(int(plane.max()) for plane in planes)
         bits = self.options.bit_depth
         if bits is None:
             self._warnings.note_16_bit_peak(peak)
             return
-        if peak >> bits:
+        if peak >= 1 << bits:
             self._warnings.add(
                 Message("values exceed {bit_depth} and are clipped", bit_depth=bits),
                 hints=[Hint("raise {bit_depth} or remove it")],
@@ -140,7 +144,7 @@ def _nits(transfer: int, max_value: int) -> Floats:
 
 
 def _mobius(value: Floats, peak: float) -> Floats:
-    """The identity up to the knee, then the Möbius transform that continues it smoothly and reaches 1 at the peak."""
+    """Apply the Möbius tone curve: values up to `MOBIUS_KNEE` stay, and the rest are compressed to end at 1."""
     above = (value - MOBIUS_KNEE).clip(0)
     bend = 1 / (1 - MOBIUS_KNEE) - 1 / (peak - MOBIUS_KNEE)
     return np.asarray(value - above + above / (1 + bend * above))

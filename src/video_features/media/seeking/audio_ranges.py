@@ -43,10 +43,10 @@ log = logging.getLogger(__name__)
 
 Samples = npt.NDArray[np.float32]  # (n,) if mono, else (n, channels)
 
-MIN_SEEK_SECONDS = 2  # less audio before a range is decoded instead
+MIN_SEEK_SECONDS = 2  # if a range starts earlier than this, decode from the start instead of seeking
 PREROLL_SECONDS = Fraction(1, 2)  # decoders and the resampler need earlier samples to settle
 HEAD_PACKETS = 8
-# The prefixes of the codecs whose decoders settle within the pre-roll.
+# Name prefixes of the codecs whose output is accurate again within PREROLL_SECONDS after a seek.
 SEEKABLE_CODECS = ("aac", "ac3", "alac", "dts", "eac3", "flac", "mp2", "mp3", "opus", "pcm_", "vorbis")
 # For formats without timestamps, the bits of a packet's first three bytes that hold the sync word and the sample rate.
 RATE_MASKS = {"aac": 0xFFF63C, "mp3": 0xFFFE0C}
@@ -72,7 +72,10 @@ class _AudioPass:
 
 @dataclass(frozen=True)
 class _FrameGrid:
-    """Where a track's frames start. Restores the exact sample from a rounded timestamp, such as Matroska's."""
+    """The sample positions at which a track's audio frames start.
+
+    Used to recover the exact position from a rounded timestamp, such as Matroska's milliseconds.
+    """
 
     origin: Fraction  # the time of the track's first sample
     rate: int  # Hz
@@ -108,7 +111,8 @@ def read_audio_range(
     """
     with _open_pass(track, segment.start) as audio:
         source_rate = audio.first.rate
-        # Start the resampler where an input and an output sample coincide, so that it has the phase of a full decode.
+        # The resampled samples must fall on the same times as in a full decode. So prepend `lead_in` silent samples,
+        # back to the last instant at which an input sample and an output sample coincide.
         lead_in = audio.skipped % (source_rate // math.gcd(source_rate, rate))
         position = (audio.skipped - lead_in) * rate // source_rate  # in output samples, from the track's first sample
         first = math.ceil((segment.start - audio.origin) * rate)
@@ -129,6 +133,7 @@ def read_audio_range(
             hints=["read the audio as mono, or read a shorter time range"],
         )
     channel_shape = parts[0].shape[1:] if parts else block.shape[1:]
+    # `first` is negative if the segment starts before the audio.
     silent_samples = len(range(first, min(0, stop)))
     return np.concatenate([np.zeros((silent_samples, *channel_shape), np.float32), *parts])
 
@@ -174,7 +179,10 @@ def _can_skip_packets(track: AudioFileTrack) -> bool:
 
 
 def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None:
-    """Advance an unread track to the pre-roll before `seconds`. Returns None if its position there is uncertain."""
+    """Start decoding an unread track about `PREROLL_SECONDS` before `seconds`.
+
+    Returns None if the exact sample position cannot be determined there.
+    """
     container = track.container
     head = _read_head(track)
     grid = _measure_frame_grid(track, head)
@@ -230,8 +238,8 @@ def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _Fram
 def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Any], target_ticks: int) -> bool:
     """Read the packets after `previous` up to a timestamp, without decoding them.
 
-    This is for formats whose files can be concatenated, so that a timestamp alone proves nothing. Returns False if the
-    clock jumps, or if the sample rate changes in a format without timestamps.
+    This replaces seeking in formats whose files can be concatenated, where the same timestamp may occur twice. Returns
+    False if the timestamps jump, the sample rate or codec parameters change, or the file ends too early.
     """
     tolerance_ticks = math.floor(MIN_AUDIO_GAP_SECONDS / track.stream.time_base)
     mask = RATE_MASKS.get(track.container.format, 0)
@@ -253,7 +261,8 @@ def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Any], target_t
 def _decode_ogg_vorbis(track: AudioFileTrack) -> Iterator[AudioChunk | MediaError]:
     """Decode from the next packet that starts where the previous packet ends.
 
-    Only such a packet has an exact timestamp: FFmpeg times a short block after a long block several milliseconds late.
+    Only such a packet has an exact timestamp. If a short Vorbis block follows a long block, FFmpeg's timestamp for it
+    is several milliseconds late.
     """
     for previous, packet in pairwise(iter_packets(track.container.handle, track.stream)):
         if packet.pts == (previous.pts or 0) + (previous.duration or 0):

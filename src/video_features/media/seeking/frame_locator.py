@@ -1,7 +1,7 @@
 """`FrameLocator`: numbers the frames of a time range, and decodes them by number.
 
-The numbers come from the packet index where there is one. Each decoded frame is checked against the index, because
-after a lost packet, other packets may yield no frame:
+If possible, frames are counted from the packet index, without decoding. Each decoded frame is then checked against the
+index, because the packets that follow a lost packet may yield no frames:
 
     packets    K . . . . .   . . . . . K . .      a keyframe is lost
     frames     0 1 2 3 4 5           6 7 8 9
@@ -42,7 +42,7 @@ class FrameMismatchError(MediaError):
 
 
 class FrameLocator:
-    """The frames of a source that lie in a segment. Raises MediaError if they cannot be counted.
+    """Counts the frames in a segment and decodes them by index. Raises MediaError if they cannot be counted.
 
     Attributes:
         times: The times of the file's frames, at least up to the end of the segment.
@@ -104,7 +104,7 @@ class FrameLocator:
                     raise self._explain_mismatch(self.times.starts[index])
                 yield frame
             if wants_all and self._segment.end is None:
-                next(numbered, None)  # the end of the pass reports truncation and a wrong header
+                next(numbered, None)  # read to the end, where the decoder checks for truncation and a wrong header
 
     @property
     def _track(self) -> FrameTrack:
@@ -129,11 +129,14 @@ class FrameLocator:
         if self._is_sequential:  # use the same pass as `decode`, because its handling of damage can change the count
             with closing(self._iter_samples()) as samples:
                 return collect_frame_times(samples, self._segment.end)
-        # The source's segment contains the segments of all its readers, so they share one cached result.
+        # Use the end of the source's segment, which contains this segment, so that all locators share a cached result.
         return get_exact_frame_times(track, None if source.segment is None else source.segment.end)
 
     def _has_lost_frames(self) -> bool:
-        """Decode the frames that a lost packet would affect, so that the count is right before the caller uses it."""
+        """Return whether frames that the packet index lists fail to decode.
+
+        Only frames after timestamp gaps are tried.
+        """
         suspects = self._list_frames_after_holes()
         try:
             for _ in self.decode(suspects):
@@ -174,7 +177,7 @@ class FrameLocator:
     def _iter_samples(
         self, wants: FramePredicate | None = None, on_sample: Callable[[Track, Any], object] | None = None
     ) -> Generator[Frame | MediaError, None, None]:
-        # Tracks that are read in step never seek.
+        # `in_step=True` turns off seeking.
         samples = self._handle.get().samples([self._track], wants, in_step=self._is_sequential)
         try:
             for track, sample in samples:
@@ -187,7 +190,7 @@ class FrameLocator:
                 samples.close()
 
     def _number_frames(self, frames: Iterator[Frame | MediaError]) -> Iterator[tuple[range, Frame]]:
-        """Yield each frame with the indices that it stands for."""
+        """Yield each frame with its range of frame indices, which is longer than 1 if it replaces damaged frames."""
         times = self.times
         index = 0
         may_skip = True  # a pass may begin with a seek
@@ -203,7 +206,7 @@ class FrameLocator:
                 stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
             yield range(index, stop), frame
             index = stop
-            may_skip = frame.size is None  # a placeholder for frames that were not decoded
+            may_skip = frame.size is None  # a frame without a size is a placeholder for frames that were skipped
 
     def _explain_mismatch(self, seconds: Fraction) -> FrameMismatchError:
         return FrameMismatchError(

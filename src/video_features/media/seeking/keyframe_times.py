@@ -27,7 +27,10 @@ def can_decode_only_keyframes(track: VideoFileTrack) -> bool:
 
 
 def report_full_decode(track: VideoFileTrack) -> None:
-    """Log why the decoder skips none of a track's frames: once for a kind of video, and for each faulty file."""
+    """Report why all frames are decoded although only keyframes were requested.
+
+    A general reason, such as the codec, is logged only once. Unreliable timestamps cause a warning for each file.
+    """
     if track.is_picture:
         return
     kind = _find_unsupported_kind(track) or _find_need_for_every_frame(track)

@@ -65,14 +65,16 @@ class PacketIndex:
     """
 
     pts: MutableSequence[int] = field(default_factory=_new_integers)  # ticks
-    dts: MutableSequence[int] = field(default_factory=_new_integers)  # the PTS if the container does not store it
+    # In ticks. If a packet has no DTS, its PTS is used.
+    dts: MutableSequence[int] = field(default_factory=_new_integers)
     keyframes: list[int] = field(default_factory=list)  # packet indices
     display_order: Sequence[int] = ()  # indices of the displayed packets, whose PTS are distinct
     can_skip_nonreference: bool = False
     file_end: Fraction = Fraction(0)  # the end of the last packet of any stream, in seconds
     last_duration: Fraction = Fraction(0)  # of the last frame, in seconds; 0 if not declared
     smallest_packet_bytes: int = sys.maxsize
-    can_skip_gops: bool = False  # the dependencies are reliable too, and no displayed packet precedes all keyframes
+    # Whether decoding can safely start at any keyframe, and skip the groups of pictures (GOPs) before it.
+    can_skip_gops: bool = False
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
         ticks = self.dts if track.decoding_times.uses_dts else self.pts
@@ -82,7 +84,7 @@ class PacketIndex:
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
 
     def measure_extent(self, track: VideoFileTrack) -> VideoExtent:
-        """Like `FrameTimes.extent`, but skip the slow search for gaps unless some frame lasts unusually long."""
+        """Return the frame count and time span. Gaps are searched for only if some frame lasts unusually long."""
         times = self.frame_times(track)
         longest_ticks = np.diff(np.asarray(self.pts)[self.display_order]).max(initial=0)
         if int(longest_ticks) * track.stream.time_base > LONG_HOLD_SECONDS:
@@ -172,7 +174,10 @@ def get_exact_frame_times(
 
 
 def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
-    """For one of `SCANNABLE_FORMATS`, return the times of its packets if each should yield one frame, or else None."""
+    """Predict the frame times of an AVI, FLV, MPEG-TS or MXF file from its packets, without decoding.
+
+    Returns None for other formats, and if any packet may not yield exactly one frame at its timestamp.
+    """
     if track.container.format not in SCANNABLE_FORMATS or track.codec in HIDDEN_FRAME_CODECS:
         return None
     packets = None
@@ -188,13 +193,14 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
 def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
     """Return whether FFmpeg may have derived the PTS from the DTS, because the file stores no PTS.
 
-    PTS in decoding order can also be real, if the codec allows B-frames but the video has none. Such PTS follow the DTS
-    by exactly the decoder's delay.
+    Derived PTS increase in decoding order. So do real PTS, if the codec allows B-frames but the video has none. Real
+    PTS are recognized because they are later than the DTS by exactly the decoder's reordering delay.
     """
     if not are_pts_in_decoding_order(track.stream, list(packets.pts)):
         return False
     delay = track.stream.codec_context.reorder_depth  # in frames
-    # In place of missing PTS, FFmpeg also assumes a delay of one frame. For MPEG-1 and 2, it parses their order.
+    # A delay of one frame proves nothing, because FFmpeg uses the same delay for derived PTS. MPEG-1 and MPEG-2 are
+    # exceptions, for which FFmpeg reads the real frame order from the bitstream.
     may_be_assumed = delay == 1 and track.codec not in ("mpeg1video", "mpeg2video")
     return may_be_assumed or packets.pts[:1] != packets.dts[delay : delay + 1]
 
@@ -222,7 +228,7 @@ def _decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) ->
 
 
 def collect_frame_times(samples: Iterable[Frame | MediaError], until: Fraction | None) -> ReadableFrames:
-    """Read a decoding pass up to its end, its error, or the first frame that starts at `until` seconds or later."""
+    """Collect the times of decoded frames. Stop at an error, or after the first frame at or beyond `until` seconds."""
     starts: list[Fraction] = []
     end = Fraction(0)
     for sample in samples:
@@ -257,7 +263,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
 
     With `trusts_order`, PTS that never decrease are accepted even though the codec may reorder frames.
     """
-    if track.fields is not None:  # a packet is not a frame
+    if track.fields is not None:  # in field-coded video, a packet may hold only half a frame
         return None
     stream = track.stream
     builder = _IndexBuilder(track)
@@ -293,7 +299,8 @@ class _IndexBuilder:
 
     def try_add(self, packet: Packet[Any]) -> bool:
         """Add a packet, or return False if the packet shows that an index would be unreliable."""
-        has_side_data = bool(list(packet.iter_sidedata()))  # rare, and much faster than asking for each type
+        # Side data is rare, and one check for any side data is much faster than a check for each type.
+        has_side_data = bool(list(packet.iter_sidedata()))
         may_be_encrypted = has_side_data or self._encryption_guard.spans
         if may_be_encrypted and self._encryption_guard.error_message(packet) is not None:
             return False
@@ -367,7 +374,11 @@ def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:
 
 
 def _has_ordered_gops(packets: PacketIndex) -> bool:
-    """Return whether each keyframe is displayed after all earlier packets, and its GOP after the previous keyframe."""
+    """Return whether the groups of pictures (GOPs) are displayed in the order in which they are stored.
+
+    Each keyframe must be displayed after all frames of earlier GOPs. No frame may be displayed before the keyframe of
+    the previous GOP.
+    """
     if not packets.keyframes or packets.keyframes[0] > min(packets.display_order, default=0):
         return False
     latest_pts = None  # of all earlier GOPs

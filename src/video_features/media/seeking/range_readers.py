@@ -33,13 +33,16 @@ log = logging.getLogger(__name__)
 Waveform = npt.NDArray[np.float32]  # (n, channels)
 
 PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec depends on earlier ones
-MIN_SEEK_SECONDS = 10  # a shorter distance is decoded instead
-HISTORY_SECONDS = 5  # kept before the latest request, for ranges that overlap
+MIN_SEEK_SECONDS = 10  # to skip less audio than this, keep decoding instead of seeking
+HISTORY_SECONDS = 5  # decoded audio stays buffered this long, because the next range may overlap the last
 STILLS_FPS = 25  # assumed for thumbnails of an image folder, which has no rate
 
 
 class FrameReader:
-    """Reads a track's frames from ascending start times. Without seeking, all calls share one decoding pass."""
+    """Reads a track's frames for several time ranges, which must be requested in ascending order.
+
+    If the file does not allow exact seeking, each request continues the same sequential decoding pass.
+    """
 
     def __init__(self, source: MediaSource, track: FrameTrack) -> None:
         self._source = source
@@ -130,7 +133,7 @@ class AudioReader:
         self._chunks = self._decode_from(Fraction(first, self.rate))
 
     def _decode_from(self, seconds: Fraction) -> Generator[Any, None, None]:
-        """Yield chunks from `seconds` or earlier, then a MediaError if decoding fails."""
+        """Yield audio chunks that start at or before `seconds`. If decoding fails, the last item is a MediaError."""
         seconds = min(seconds, self.track.end_seconds or seconds)
         target = seconds - PREROLL_SECONDS
         if self._can_seek and target > self.track.start_seconds:
@@ -147,6 +150,7 @@ class AudioReader:
                     yield chunk
                     yield from chunks
                     return
+            # The seek failed or landed too late, so decode from the start.
             self._can_seek = False
         with self.track.reopen() as reopened:
             yield from decode_track(reopened)
@@ -200,7 +204,7 @@ def read_frame_at(location: str, seconds: float) -> RGB:
 
 
 def _name_layout(layout: str, channels: int) -> str:
-    """Replace a custom layout or a mere count, such as "3 channels", by FFmpeg's default layout, if there is one."""
+    """Return FFmpeg's default layout for the channel count if `layout` is custom or unnamed, like "3 channels"."""
     if not (layout.endswith("channels") or is_custom(layout)):
         return layout
     with suppress(ValueError):
