@@ -116,7 +116,7 @@ __all__ = [
 
 __version__ = "0.4.0"
 
-# A program that only reads features, such as a training job, need not import all that `api` does.
+# These names are imported without `api`, which is slow to import. A training job may only need to read features.
 _READER_MODULES = {
     "iter_features": ".outputs.readers.load_features",
     "load_features": ".outputs.readers.load_features",
@@ -134,7 +134,7 @@ def _import_public_name(name: str) -> Any:
     return getattr(import_module(_READER_MODULES.get(name, ".api"), __name__), name)
 
 
-if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+if not TYPE_CHECKING:  # if a type checker saw `__getattr__`, it would accept any misspelled name
     __getattr__ = _import_public_name
 
 

@@ -7,7 +7,8 @@ from ._utils.signals import exit_on_interrupt
 
 # These commands create many small objects for each video, and keep them until they exit.
 LISTING_COMMANDS = ("search", "status")
-LISTING_GC_THRESHOLD = 2_000_000  # new objects; at Python's default, garbage collection takes a third of the time
+# Allocations between garbage collections. With Python's default, these commands spend a third of their time collecting.
+LISTING_GC_THRESHOLD = 2_000_000
 
 
 def main() -> None:

@@ -9,18 +9,18 @@ from typing import Literal
 
 from .messages import AnyHint, Message, Setting, to_message
 
-# Optional libraries that lag behind Python. On later versions, the extras leave them out.
+# {optional library: the newest Python that it supports}. On a newer Python, our extras do not install the library.
 NEWEST_PYTHONS = {"h5py": (3, 14), "opentimelineio": (3, 13), "ray": (3, 14)}
-MAX_MESSAGE_CHARACTERS = 300  # of another library's error
+MAX_MESSAGE_CHARACTERS = 300  # the limit for quoting another library's error
 MAX_REPR_CHARACTERS = 100
-# These say something about a file or its name. Any other error number means that the file could not be looked at.
+# Errors that prove that a path is missing or invalid. After any other error, such as EIO, the file may well exist.
 VERDICT_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW)
 
 Fault = Literal["", "video", "storage", "model"]
 
 
 class VideoFeaturesError(Exception):
-    """Base class of this package's errors. The message needs no traceback, and has its URLs redacted.
+    """Base class of this package's errors. Messages are self-contained, and URLs in them have no credentials.
 
     Args:
         *given: The cause: plain text, or a `Message` if it names a setting. With `hints`, also another error.
@@ -40,7 +40,7 @@ def _redact_argument(argument: object) -> object:
 
 
 class UnexpectedError(VideoFeaturesError):
-    """Other code, such as a model's, has raised an exception, whose traceback is logged at the level DEBUG."""
+    """Wraps an exception from other code, such as a model. The original traceback is logged at the level DEBUG."""
 
 
 class SettingsError(VideoFeaturesError, ValueError):
@@ -138,17 +138,21 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 
 def is_access_error(error: BaseException) -> bool:
-    """Return whether an error, such as EACCES, EIO or ESTALE, leaves it unknown if a file exists and is intact."""
+    """Return whether an error, such as EACCES, EIO or ESTALE, only blocked access to a file that may be intact."""
     for cause in iter_causes(error):
         if isinstance(cause, PermissionError):
             return True
-        if isinstance(cause, OSError) and cause.errno is not None:  # an error behind it may be about another file
+        # Stop at the outermost OSError, because its own causes may concern another file.
+        if isinstance(cause, OSError) and cause.errno is not None:
             return cause.errno not in VERDICT_ERRNOS
     return False
 
 
 def classify_fault(error: BaseException) -> Fault:
-    """Return where the cause of a video's failure may lie. Only a verdict on the video or its settings is final."""
+    """Return what probably caused a video to fail: "model", "storage" or "video".
+
+    "video" means that the file or its settings are at fault, so trying again on another worker would not help.
+    """
     causes = list(iter_causes(error))
     if any(isinstance(cause, (MemoryError, FloatingPointError, InputRejectedError)) for cause in causes):
         return "model"
@@ -172,7 +176,7 @@ def failure_reason(error: BaseException, location: str) -> str:
     reason = error_message(error)
     prefix = next((text for text in (location, escape_unprintable(location)) if reason.startswith(text)), "")
     rest = reason.without_prefix(prefix).map_text(_join_lines)
-    separator = "" if prefix else ": "  # a reason that starts with the location has its own
+    separator = "" if prefix else ": "  # if the reason started with the location, `rest` starts with a separator
     return Message("{}{}{}", location, separator, rest).map_text(escape_unprintable)
 
 
@@ -181,7 +185,7 @@ def _join_lines(text: str) -> str:
 
 
 def strip_location(reason: str, location: str) -> Message:
-    """Return a failure's reason without the location that `failure_reason` has put first."""
+    """Remove the video's location from the start of a message that `failure_reason` returned."""
     return to_message(reason).without_prefix(escape_unprintable(location)).without_prefix(":").without_prefix(" ")
 
 
@@ -189,7 +193,8 @@ def redact_urls(text: str) -> str:
     """Remove credentials, queries and fragments from all URLs in a text.
 
     `https://me:password@host/v.mp4?X-Amz-Signature=…#t=3` becomes `https://host/v.mp4`. Object storage URLs (`s3://`)
-    lose only `user:password@` and `?name=value`: their keys may contain `#` and `?`, and `name@` may be a container.
+    lose only `user:password@` and `?name=value`, because object names may contain `#` and `?`, and `name@` may name an
+    Azure container.
     """
     if ":" not in text:  # fast path for plain paths
         return text

@@ -1,4 +1,4 @@
-"""Messages as data: a cause and hints, which name settings without spelling them.
+"""Messages that show settings as keywords in Python, and as options on the command line.
 
     MediaError(f"{path}: alpha is ignored", hints=[Hint("{background} fills it", background="white")])
 
@@ -6,8 +6,8 @@
     extract:    a.webm: alpha is ignored; --background white fills it
     cut:        a.webm: alpha is ignored
 
-A template is always a literal. Its named fields are settings, and everything else, such as a file name, is an argument
-for a `{}`. Finished text is never parsed, so it may contain any character.
+A template must be a string literal. Its named fields, such as `{background}`, are settings. Pass anything else, such as
+a file name, as an argument for a `{}`. Arguments are never parsed, so they may contain any character.
 """
 
 from __future__ import annotations
@@ -17,10 +17,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-# An attribute of a log record. If it is true, a worker does not forward the record, since the parent logs the same.
+# The name of a log record's attribute. If it is true, workers drop the record, because the parent process logs it too.
 LOGGED_BY_PARENT = "is_logged_by_parent"
 
-# {setting: its keyword and option}. Config files and metadata use the settings' own names, which work everywhere.
+# {setting: its shorter name as a keyword and option}. Config files and metadata use the long names, which are accepted
+# everywhere.
 ALIASES = {
     "output_path": "output",
     "model_name": "model",
@@ -48,7 +49,7 @@ class Setting:
         return self.as_keyword(ALIASES)
 
     def as_keyword(self, spellings: Mapping[str, str]) -> str:
-        """Return `fps=1` or `clip={"fps": 1}`, under the name that `spellings` has for the setting, if any."""
+        """Format the setting as a Python keyword: `fps=1` or `clip={"fps": 1}`. `spellings` maps names to aliases."""
         prefix, dot, name = self.name.rpartition(".")
         name = spellings.get(name, name)
         if self.value is None:
@@ -62,17 +63,17 @@ class Setting:
 
 
 Parts = tuple[str | Setting, ...]
-Speller = Callable[[Setting], str | None]  # returns None for a setting that the reader cannot give
+Speller = Callable[[Setting], str | None]  # formats a setting, or returns None if the command has no such option
 
 
 @dataclass(frozen=True, init=False)
 class Hint:
-    """A next step. A command leaves it out unless it has all the settings that it names.
+    """Advice that follows an error or a warning. A command omits the hint if it lacks an option that the hint names.
 
     Args:
         template: A literal for `str.format` whose named fields are settings, as in "{tail} covers the last {} s".
         *values: One for each `{}`. A `Setting` names a setting that is only known at run time.
-        **settings: The values to show with the settings, such as `tail="pad"`. Others are only named.
+        **settings: The values to show, such as `tail="pad"`. A setting without a value is shown by its name alone.
     """
 
     parts: Parts
@@ -96,15 +97,15 @@ AnyHint = str | Hint | Alternatives  # a string is plain text, not a template
 
 
 def either(*hints: str | Hint) -> Alternatives:
-    """Return alternative hints, joined by ", or". A command omits the alternatives that it cannot follow."""
+    """Group alternative hints, to be joined by ", or". A command omits alternatives whose options it lacks."""
     return tuple(hint if isinstance(hint, Hint) else Hint("{}", hint) for hint in hints)
 
 
 class Message(str):
     """A cause and its hints. As a string, it is the complete message for a Python user.
 
-    The arguments are as for `Hint`. A value that is a message or an error passes its settings and hints on, so
-    `Message("{}: {}", path, error)` adds context. An f-string or `+` returns plain text instead.
+    The arguments are as for `Hint`. If an argument is itself a `Message` or an error, its settings and hints are kept.
+    So add context with `Message("{}: {}", path, error)`: an f-string or `+` would return a plain string.
     """
 
     parts: Parts
@@ -137,11 +138,11 @@ class Message(str):
 
     @property
     def is_plain(self) -> bool:
-        """Whether the string holds all there is to know: there are no hints and no settings."""
+        """Whether the message is plain text, with no hints and no settings."""
         return not self.hints and not self.setting_names
 
     def spell(self, speller: Speller) -> str:
-        """Return the text for one interface, without the hints that its users cannot follow."""
+        """Return the text with settings formatted by `speller`, omitting hints that name unavailable settings."""
         return _spell_message(self.parts, self.hints, speller)
 
     def without_prefix(self, prefix: str) -> Message:
@@ -192,6 +193,7 @@ def _has_message(value: object) -> bool:
 
 
 def _fill(template: str, values: Sequence[object], settings: Mapping[str, object]) -> Parts:
+    """Like `template.format`, but return a sequence of strings and `Setting` objects instead of one string."""
     formatter = string.Formatter()
     remaining = list(values)
     parts: list[str | Setting] = []
@@ -199,7 +201,7 @@ def _fill(template: str, values: Sequence[object], settings: Mapping[str, object
         parts.append(literal)
         if name:
             parts.append(Setting(name, settings.get(name)))
-        elif name is not None:
+        elif name is not None:  # a bare `{}`; the name is None for the text after the last field
             value = formatter.convert_field(remaining.pop(0), conversion)
             parts += _to_parts(value, format_spec or "")
     return _merge_text(parts)
@@ -227,7 +229,7 @@ def _merge_text(parts: Iterable[str | Setting]) -> Parts:
 
 
 def _spell(parts: Parts, speller: Speller) -> str:
-    """A cause cannot be left out, so a setting that the speller lacks keeps its Python spelling."""
+    """Join text and settings. A setting that `speller` cannot format is shown as a Python keyword."""
     return "".join(part if isinstance(part, str) else speller(part) or str(part) for part in parts)
 
 

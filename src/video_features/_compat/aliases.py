@@ -426,7 +426,7 @@ class _AdaptingLoader:
         else:
             self._loader.exec_module(module)
         if relative_name in SINGLE_FILE_FAMILIES:
-            # The family used to be a package. With a `__path__`, its former submodules can still be imported.
+            # Without a `__path__`, importing a submodule would fail before `find_spec` can explain the error.
             vars(module).setdefault("__path__", [])
         if relative_name in ADAPTERS:
             adapter_module, _, function = ADAPTERS[relative_name].partition(":")

@@ -14,6 +14,6 @@ def save_table(table: Callable[..., Any], /, *arguments: Any, save_to: Any, **ke
         raise TypeError("table() got both output and save_to, its former name")
     if save_to is None:
         return table(*arguments, **keywords)
-    # Opening and closing the table writes the file.
+    # Opening the table writes the file.
     with open_table(*arguments, output=save_to, **keywords):
         return None

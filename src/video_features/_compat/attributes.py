@@ -1,6 +1,6 @@
-"""Adds released attributes and method names to current classes and functions.
+"""Adds legacy attribute and method names to current classes and functions.
 
-`--help` imports this module, so it imports no other package: each adapter gets the module to adapt.
+`--help` imports this module, so it must stay light. Each adapter receives its module instead of importing it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from typing import Any
 
 from .._utils.legacy_names import extend_signature
 
-# These still work through `**settings`, but programs that read a signature must find them too.
+# Earlier releases had these named parameters. They still work through `**settings`, and are added to the signatures for
+# programs that use `inspect.signature`.
 FORMERLY_NAMED_SETTINGS = {
     "embed_text": ["model_name"],
     "extract": ["model_name", "extraction_fps", "output_path", "on_extraction"],
@@ -21,7 +22,10 @@ FORMERLY_NAMED_SETTINGS = {
 
 
 def add_method_aliases(cls: Any, renamed: Mapping[str, str]) -> None:
-    """Let callers and subclasses use the released names of methods: whichever name a class defines serves as both."""
+    """Make methods available under their legacy names too. `renamed` is {legacy name: current name}.
+
+    A subclass may override a method under either name, and the override then applies to both names.
+    """
 
     def link(owner: type) -> None:
         for old, new in renamed.items():
@@ -69,5 +73,9 @@ def adapt_video_processor(video_processor: Any) -> None:
 
 
 def adapt_status(status: Any) -> None:
-    """`conflicting` was released too, as a positional parameter, so its former name must not take its place."""
+    """Remove the legacy keywords from the reported signature of `Status`.
+
+    A legacy name normally takes the position of its current name. But a release has already had the current name,
+    `conflicting`, as a positional parameter, so that name must keep its position.
+    """
     status.Status.__signature__ = status.Status.__signature__.current

@@ -1,6 +1,7 @@
-"""The released attributes of `Stream` and `Extractor`, and the adapters that their decorators name.
+"""Keeps the legacy attributes and constructor keywords of `Stream` and `Extractor` working for plug-ins.
 
-A released stream had a field for what is now an overridden method, and the methods of its `ModelHost`.
+In earlier releases, `Stream` had fields such as `margin`, which are now methods that a subclass overrides. It also had
+the methods that are now in `ModelHost`.
 """
 
 from __future__ import annotations
@@ -19,14 +20,15 @@ from .attributes import add_method_aliases
 
 STREAM_ATTRIBUTES = {
     "frames_per_row": "frames_per_embedding",
-    "row_shape": "output_shape",  # it included the crops
+    "row_shape": "output_shape",  # `row_shape` included the axis of the crops
     "rows": "count_embeddings",
     "rows_are_large": "has_large_output",
     "rows_are_pictures": "is_frame_sized",
     "rows_that_fit": "get_max_batch_size",
 }
 
-# These names were released after plug-ins could have taken them, so they exist only where a plug-in has none.
+# These fields are now called `vf_model_file` and so on, because plug-ins may use the plain names for their own
+# attributes. A plain name still reaches our field if the plug-in does not define it.
 PREFIXED_FIELDS = ("model_file", "model_slot", "parts", "structure")
 STREAM_METHODS: dict[str, Callable[..., Any]] = {
     "list_outputs": lambda stream: list_outputs([stream]),
@@ -51,6 +53,8 @@ def adapt_extraction(package: Any) -> None:
 
 
 def _add_fallbacks(cls: Any, methods: Mapping[str, Callable[..., Any]]) -> None:
+    """Give a class a `__getattr__` that serves `methods` and `PREFIXED_FIELDS`, so a plug-in's own attributes win."""
+
     def get_missing_attribute(self: object, name: str) -> Any:
         if name in methods:
             return partial(methods[name], self)
@@ -60,6 +64,7 @@ def _add_fallbacks(cls: Any, methods: Mapping[str, Callable[..., Any]]) -> None:
 
 
 def _add_prefixes(instance: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Rename keywords such as `parts` to `vf_parts`, unless the instance has its own attribute of that name."""
     own_names = {*dir(instance), *instance.__dataclass_fields__}
     return rename_keywords(fields, {name: f"vf_{name}" for name in PREFIXED_FIELDS if name not in own_names})
 
@@ -94,7 +99,7 @@ def _add_extractor_attributes(cls: Any) -> None:
 def construct_extractor(
     construct: Callable[..., None], extractor: Extractor, /, *arguments: Any, **keywords: Any
 ) -> None:
-    keywords.pop("previews", None)  # the setting `preview` decides
+    keywords.pop("previews", None)  # replaced by the setting `preview`
     construct(extractor, *arguments, **_add_prefixes(extractor, keywords))
 
 
@@ -105,7 +110,9 @@ def construct_stream(construct: Callable[..., None], stream: Stream, /, *argumen
 
 
 def change_stream(changed: Callable[..., Stream], original: Stream, /, **fields: Any) -> Stream:
+    """Call `Stream.changed` with legacy keywords translated to the current fields and methods."""
     if fields.get("crops", original.crops) > 1 and isinstance(fields.get("row_shape"), tuple):
+        # The legacy `row_shape` starts with the axis of the crops, which the current field does not include.
         fields["row_shape"] = fields["row_shape"][1:]
     overrides = _pop_removed_fields(fields)
     stream = changed(original, **rename_keywords(_add_prefixes(original, fields), RENAMED_FIELDS))
@@ -118,7 +125,11 @@ def _pop_removed_fields(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _override_methods(stream: Stream, overrides: Mapping[str, Any]) -> None:
-    """Move a new stream to a subclass with the methods that replace the released fields."""
+    """Apply legacy constructor keywords of `Stream` that have since become methods.
+
+    For example, `margin=2` makes `get_margin()` return 2. The methods go into a new subclass, which becomes the class
+    of `stream`, so that copies of the stream have them too.
+    """
     methods: dict[str, Any] = {}
     if "margin" in overrides:
         methods["get_margin"] = lambda self: overrides["margin"]
@@ -130,8 +141,12 @@ def _override_methods(stream: Stream, overrides: Mapping[str, Any]) -> None:
     if "collate_at" in overrides:
         collate_at = overrides["collate_at"]
         methods["collate_at"] = staticmethod(collate_at)
-        methods["at"] = (
-            Stream.for_frame_rate if collate_at is None else lambda self, fps: self.changed(collate=collate_at(fps))
-        )
+        # `at` is the legacy name of `for_frame_rate`. Overriding either name overrides both.
+        if collate_at is None:
+            methods["at"] = Stream.for_frame_rate
+        else:
+            methods["at"] = lambda self, fps: self.changed(collate=collate_at(fps))
     if methods:
-        object.__setattr__(stream, "__class__", type(type(stream).__name__, (type(stream),), methods))
+        base = type(stream)
+        subclass = type(base.__name__, (base,), methods)
+        object.__setattr__(stream, "__class__", subclass)  # the dataclass is frozen

@@ -1,4 +1,4 @@
-"""The module-level functions of the built-in families that are now classes. Plug-ins may call them."""
+"""Restores the module-level functions, such as `build`, that built-in families had before they became classes."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ def adapt_family(module: ModuleType) -> None:
 
 
 def adapt_raft(raft: Any) -> None:
+    """Add the legacy function `build_raft_stream` and its constant to the RAFT module, for old plug-ins."""
+
     def build_raft_stream(
         name: str,
         custom_weights: Path | None,
@@ -42,6 +44,8 @@ def adapt_raft(raft: Any) -> None:
 
 
 def adapt_pwc(pwc: Any) -> None:
+    """Add the legacy function `build_pwc_stream` and its constant to the PWC-Net module, for old plug-ins."""
+
     def build_pwc_stream(
         custom_weights: Path | None,
         resize: tuple[int, ...],
@@ -56,6 +60,7 @@ def adapt_pwc(pwc: Any) -> None:
 
     adapt_family(pwc)
     pwc.build_pwc_stream = build_pwc_stream
+    # PWC-Net has exactly one checkpoint.
     (pwc.MODEL_NAME,) = pwc.PwcNet.weights
 
 

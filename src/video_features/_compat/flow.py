@@ -13,7 +13,7 @@ __all__ = ["PAIRS", "FlowSettings"]
 
 @dataclass(frozen=True, kw_only=True)
 class FlowSettings(_flow.FlowSettings):
-    """Settings of optical flow features, in which `dtype` follows `flow_dtype`."""
+    """Settings of optical flow features. `dtype` is always set to the value of `flow_dtype`."""
 
     dtype: Literal["float32", "float16"] = setting("float32", "Use flow_dtype.", changes_values=False)
 

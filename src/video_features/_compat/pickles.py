@@ -15,14 +15,14 @@ from ..runner import dry_run, status
 
 
 class Values(LazyArrays):
-    """Arrays of any release. The first ones pickled fewer attributes."""
+    """Unpickles the `LazyArrays` of an earlier release. Attributes that were added later get their defaults."""
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update({**vars(LazyArrays({})), **state})
 
 
 class Status(status.Status):
-    """A status of any release. Attributes that were added later get their defaults."""
+    """Unpickles the `Status` of an earlier release. Attributes that were added later get their defaults."""
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         defaults = vars(status.Status("", "", {}, None))
@@ -30,34 +30,38 @@ class Status(status.Status):
 
 
 class Plan(dry_run.Plan):
-    """A plan of any release. Attributes that were added later get their defaults."""
+    """Unpickles the `Plan` of an earlier release. Attributes that were added later get their defaults."""
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update({**vars(dry_run.Plan("")), **state})
 
 
 class Placeholder:
-    """Takes the place of an internal class or function. It only keeps the pickled attributes."""
+    """Stands in for a removed class or function that old pickles refer to. It only stores the pickled attributes."""
 
     def __init__(self, root: Any = None, *arguments: Any) -> None:
         self.root = root
 
     def load(self) -> None:
-        """Exist, because pickles refer to this method."""
+        """Do nothing. Old pickles refer to this method, so it has to exist."""
 
 
 class StoragePlaceholder(Placeholder):
-    """Takes the place of a local or remote storage."""
+    """Stands in for the storage object in an old pickle, from which only the output folder is needed."""
 
 
 class StoredFeatures(LazyFeatures):
-    """Features that were pickled as a reference to their files. They are found again by their folder and metadata."""
+    """Unpickles lazily loaded features of an earlier release.
+
+    The pickled loader no longer works, so it is replaced by a loader that searches the output folder for features with
+    the same metadata.
+    """
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         loader = state["load"]
         if loader.func is not _load_by_metadata:
             storage = next(part for part in _iter_parts(loader) if isinstance(part, StoragePlaceholder))
-            root = vars(storage).get("_root") or storage.root  # a local storage also has its absolute path
+            root = vars(storage).get("_root") or storage.root  # prefer `_root`, which is an absolute path
             array_type = "torch" if "torch" in loader.args else "numpy"
             loader = partial(_load_by_metadata, str(root), _get_key(state["record"]), array_type)
         vars(self).update(state, load=loader)

@@ -1,6 +1,6 @@
-"""Explains the imports of a program that was written for a clone of v-iashin/video_features.
+"""Raises a helpful error when a program imports a module of the original v-iashin/video_features repository.
 
-Such a clone has no `__init__.py`, so this package hides it once it is installed.
+A clone of that repository has no `__init__.py`, so Python imports this installed package in its place.
 """
 
 from __future__ import annotations
@@ -9,12 +9,13 @@ import re
 
 EXTRACTOR_MODULE = re.compile(r"models\.(\w+)\.extract_\1")
 HELPER_MODULES = ("utils", "models._base", "models.transforms")
-# Python refuses to look for a submodule of a module without `__path__`, before any import hook is asked.
+# These families are folders in the original repository, and single files here. They get an empty `__path__`, because
+# Python would otherwise reject their submodules before our import hook can explain the error.
 SINGLE_FILE_FAMILIES = ("models.resnet", "models.s3d")
 
 
 def check_not_from_reference(name: str) -> None:
-    """Raise ModuleNotFoundError, with the replacement, for a module that only the reference has."""
+    """Raise ModuleNotFoundError, and say what to use instead, if only v-iashin/video_features has this module."""
     relative = name.partition(".")[2]
     match = EXTRACTOR_MODULE.fullmatch(relative)
     if match is None and relative not in HELPER_MODULES:

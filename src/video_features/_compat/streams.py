@@ -23,12 +23,15 @@ def as_it_is(features: Any, preprocessed: Any) -> Any:
 class Stream(extraction.Stream):
     """An output of a feature, whose `preprocess`, `collate` and `postprocess` work on tensors.
 
-    `preprocess` receives frames and audio as arrays, and the output of `over` as tensors.
+    `preprocess` receives frames and audio as NumPy arrays. If its input is another stream (`over`), it gets tensors.
     """
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        for name in ("preprocess", "collate", "postprocess")[self.over is None :]:
+        names = ["collate", "postprocess"]
+        if self.over is not None:
+            names.insert(0, "preprocess")
+        for name in names:
             object.__setattr__(self, name, _with_tensors(getattr(self, name)))
 
 
@@ -42,7 +45,7 @@ def _with_tensors(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _as_tensor(value: Any) -> Any:
-    """Return an array as a tensor. Encodings are tensors already, and stay on their device."""
+    """Convert a NumPy array to a tensor. Other values, such as tensors on a GPU, are returned unchanged."""
     return torch.from_numpy(np.require(value, requirements="W")) if isinstance(value, np.ndarray) else value
 
 

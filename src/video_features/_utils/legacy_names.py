@@ -23,7 +23,7 @@ Class = TypeVar("Class", bound=type)
 def legacy_keywords(
     renamed: Mapping[str, str], *, removed: Mapping[str, Any] | None = None, adapter: str | None = None
 ) -> Callable[[Function], Function]:
-    """Let a function take released keywords.
+    """Let a function accept legacy keywords, which earlier releases had and which were since renamed or removed.
 
     Args:
         renamed: {legacy keyword: current keyword}.
@@ -62,7 +62,7 @@ def legacy_fields(
     adapter: str | None = None,
     lists_released_names: bool = False,
 ) -> Callable[[Class], Class]:
-    """Let a dataclass and its subclasses take, read and unpickle fields under their released names.
+    """Let a dataclass and its subclasses accept legacy field names: as keywords, as attributes and in pickles.
 
     Args:
         renamed: {legacy name: current name}.

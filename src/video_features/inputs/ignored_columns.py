@@ -1,4 +1,7 @@
-"""The warning about rows that differ only in columns which no model reads, such as the boxes of two animals."""
+"""Warns if rows of a video list get identical features because they differ only in unused columns.
+
+For example, two rows may have the same video and time range, and the bounding boxes of two different animals.
+"""
 
 from __future__ import annotations
 
@@ -25,15 +28,17 @@ class IgnoredColumnCheck:
     def add(self, video: Video, cells: Mapping[str, Any] | None) -> None:
         if self._has_warned or not cells or video.is_in_memory:
             return
-        first = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)
+        earlier_cells = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)
         if len(self._rows) > MAX_REMEMBERED_ROWS:
             self._rows.popitem(last=False)
-        if first is cells:
+        if earlier_cells is cells:
             return
         # Compare the cells as text, since a cell may be NaN or an array.
-        different = [name for name in cells if name != "id" and str(cells[name]) != str(first.get(name))]
-        if different:
+        differing_columns = [
+            name for name in cells if name != "id" and str(cells[name]) != str(earlier_cells.get(name))
+        ]
+        if differing_columns:
             self._has_warned = True
-            cause = f"{video.location}: rows differ only in ignored columns ({', '.join(different)})"
+            cause = f"{video.location}: rows differ only in ignored columns ({', '.join(differing_columns)})"
             hints = [Hint("{box} selects one region for all rows, and a VideoModel can read each row's columns")]
             log.warning(to_message(f"{cause}, so they get the same features", hints=hints))

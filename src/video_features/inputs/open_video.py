@@ -1,4 +1,4 @@
-"""Opens one video from Python: for a user's own code with `open_video`, and for an `Extractor`."""
+"""Opens a single video from Python. Used by the public `open_video` and by `Extractor`."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def open_single_video(
 ) -> tuple[Video, MediaSource]:
     """Check the arguments of a function that reads one video, and return that video and its open source.
 
-    Unless the caller `reads_once`, the frames of a generator are collected first.
+    With `reads_once`, a generator or pipe is streamed. Otherwise, a generator's frames are first collected in memory.
     """
     fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
     segment = make_segment(start_seconds, end_seconds)
@@ -116,9 +116,9 @@ def is_live_source(source: object) -> TypeGuard[FrameIterator | Pipe]:
 
 
 def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
-    """Raise MediaError for a list, or for a folder that is not the frames of one video."""
-    model = "feature" if caller == "open_video" else "extractor"
-    hint = f"{caller} reads one video; for several, use video_features.extract(videos, {model})"
+    """Raise MediaError if `source` holds several videos or none, like a list of paths or a folder of videos."""
+    second_argument = "feature" if caller == "open_video" else "extractor"
+    hint = f"{caller} reads one video; for several, use video_features.extract(videos, {second_argument})"
     if isinstance(source, Iterator):
         found = [type(item).__name__ for item in islice(source, 1)]
         if not found:

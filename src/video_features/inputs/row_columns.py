@@ -1,6 +1,6 @@
-"""Tracks which cells of a video's row a model reads, and hashes those cells so that a rerun detects changes.
+"""Tracks which columns of a video list a user's model reads, and hashes their values so that a rerun sees changes.
 
-`video.path` and `video.name` count as two more cells.
+Reads of `video.path` and `video.name` are tracked in the same way, as two pseudo-columns.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from ..media import Identity
 from ..messages import Message
 from ..storage.atomic_write import short_hash
 
-ALL_NAMES = ""  # in place of a column's name: the list of all names
-ABSENT = ""  # in place of a digest: the row has no such column
-CELL_BY_PROPERTY = {"path": "<video.path>", "name": "<video.name>"}  # saved in place of a column's name
+ALL_NAMES = ""  # a pseudo-column whose value is the list of all column names
+ABSENT = ""  # saved instead of a hash if the row has no such column
+CELL_BY_PROPERTY = {"path": "<video.path>", "name": "<video.name>"}  # the names of these pseudo-columns
 FILE_CELLS = frozenset(CELL_BY_PROPERTY.values())
 
 
 class UnknownCells(dict[str, Any]):
-    """A placeholder for the cells of a video that comes from the run log. The log does not store cells."""
+    """Marks the row of a video that `--retry-failed` took from the run log, which does not store a list's columns."""
 
 
 class RowColumns(Mapping[str, Any]):
@@ -79,14 +79,14 @@ def add_file_cells(cells: Mapping[str, Any] | None, identity: Identity) -> dict[
 
 
 def hash_cells(cells: Mapping[str, Any] | None) -> dict[str, str]:
-    """Return a digest of each cell. The cells themselves may be long or private."""
+    """Return {column: hash of its value}. Only hashes are saved, because the values may be long or private."""
     cells = cells or {}
     values = {**cells, ALL_NAMES: [name for name in cells if name not in FILE_CELLS]}
     return {name: short_hash(json.dumps(value, default=_to_json), 16) for name, value in values.items()}
 
 
 def list_changed_columns(read: Mapping[str, str] | None, cells: Mapping[str, Any] | None) -> list[str]:
-    """Return the columns whose current `cells` differ from the digests `read`, which were saved with an output."""
+    """Return the columns whose values have changed. `read` holds their saved hashes, and `cells` the current row."""
     if not read:
         return []
     current = hash_cells(cells)

@@ -47,9 +47,9 @@ class ModelCard:
         papers: The papers to cite, most important first.
         shown: The models that the page describes. By default, all of them.
         shapes_are_known: False if input and output shapes depend on a checkpoint's configuration.
-        step_shape: The shape of one time step, if it is the same for all checkpoints, despite `shapes_are_known=False`.
-        colours: Maps each value of the `colours` setting that reproduces the authors' colors on HD video to the
-            evidence for that: Markdown with links to their code, which follows a colon. Empty for audio models.
+        step_shape: With `shapes_are_known=False`: the output shape of one time step, if all checkpoints share it.
+        colours: {value of the `colours` setting: evidence that it matches the authors' decoding of HD video}. The
+            evidence is Markdown that links to their code, and is shown after a colon. Empty for audio models.
     """
 
     embedding: str

@@ -1,6 +1,6 @@
 """The table that `video-features models` prints: a well-known model for each name that `extract` accepts.
 
-The figures are listed here, because the libraries that declare them take seconds to import.
+Dimensions and sizes are hard-coded, because the libraries that could report them take seconds to import.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class Entry(NamedTuple):
-    """A feature with its default model, or a well-known name that stands for a feature and a model.
+    """A row of the table: a feature with its default model (`clip`), or a shortcut for a model (`dinov2`).
 
     Attributes:
         model: Empty if the feature has no choice of models.

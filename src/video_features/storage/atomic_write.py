@@ -64,7 +64,7 @@ def remove_stale_temporaries(*paths: Path) -> None:
 
 
 def remove_temporary(path: Path) -> None:
-    """Remove a temporary file or folder if it exists. A failure must not hide the error that led to the cleanup."""
+    """Remove a temporary file or folder if it exists. Failures are only logged, so they hide no earlier error."""
     try:
         if path.is_dir():
             shutil.rmtree(path)
@@ -108,8 +108,11 @@ def remove_file(path: Path) -> None:
 
 
 def _retry_while_in_use(change: Callable[[], object], target: Path) -> None:
-    """Retry on Windows, which cannot rename or remove open files. Virus scanners and indexers open every new file."""
-    for pause in (*IN_USE_PAUSES_SECONDS, None):
+    """Call `change`, and retry while Windows reports that the file is in use.
+
+    Windows cannot rename or remove an open file, and virus scanners and indexers briefly open every new file.
+    """
+    for pause in (*IN_USE_PAUSES_SECONDS, None):  # None marks the last attempt
         try:
             change()
             return

@@ -21,11 +21,13 @@ from .locks.claims import ClaimManager, read_claim_holder
 from .locks.leases import LeaseHolder
 from .paths.locations import Location, join_location
 
-PACKING_LOCK_NAME = "packing"  # names the claim and the temporary files of the process that packs a folder into shards
+# The name of the lock and the temporary files that a process uses while it packs per-video outputs into shards.
+PACKING_LOCK_NAME = "packing"
 T = TypeVar("T")
 Item = TypeVar("Item")
 
-SMALL_BUFFER_BYTES = 8192  # for headers and samples; since Python 3.14, the default is 128 KiB
+# For small reads, such as file headers. Since Python 3.14, the default buffer would read 128 KiB.
+SMALL_BUFFER_BYTES = 8192
 
 
 @dataclass(frozen=True)
@@ -91,8 +93,8 @@ class Storage(ABC):
     def publish(self, files: Mapping[str, Path], replaced: Iterable[str] = ()) -> None:
         """Remove the `replaced` files, then move finished temporary files to their names.
 
-        The last file is the commit marker: it appears only once the other files are on disk. A single file
-        appears only once its own data is on disk.
+        The last entry of `files` appears only after all other files are on disk, so its presence shows that the set is
+        complete. If there is only one file, it appears only after its own data is on disk.
         """
 
     @contextmanager
@@ -100,8 +102,8 @@ class Storage(ABC):
         """Yield a temporary path, and publish it as `name` if the block succeeds.
 
         Args:
-            packed_bytes: For a shard, an upper bound on its size. Shards are made to survive a power failure,
-                because the per-video files that they replace are removed.
+            packed_bytes: If the file is a dataset shard, an upper bound on its size. Free space is then checked first.
+                The folder is also synced to disk, because the per-video files in the shard are deleted afterward.
         """
         folder = posixpath.dirname(name)
         path = self.temporary_path(f"{folder}/{PACKING_LOCK_NAME}" if packed_bytes else name)
@@ -149,7 +151,7 @@ class Storage(ABC):
         """Remove the files that have not been rewritten since `stats` was taken."""
 
     def open_claims(self, lease_seconds: float) -> ClaimManager | None:
-        """Return a claim manager for this process, or None in object storage, which has no claims."""
+        """Return the manager of this process's per-output locks (claims). Object storage has none, and returns None."""
         root = self.local_path("")
         return None if root is None else ClaimManager(root, lease_seconds)
 

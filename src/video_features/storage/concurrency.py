@@ -20,7 +20,8 @@ def map_concurrently(
 ) -> Generator[T, None, None]:
     """Yield `function(item)` in order, computed slightly ahead in threads. With one worker, this is a plain `map`.
 
-    After an error, running calls finish first. An interrupt does not wait for them, because a request may hang.
+    If a call raises, the calls that are still running finish before the error propagates. A KeyboardInterrupt
+    propagates at once, because a network request may hang.
     """
     if max_workers == 1:
         yield from map(function, items)

@@ -1,4 +1,4 @@
-"""What `stat` can say about whether a file has changed, on any file system.
+"""Detects from a file's size and timestamps whether it has changed, on any file system.
 
 Inode numbers are not compared, because FUSE mounts renumber files at any time. Times may be as coarse as two seconds.
 """
@@ -14,14 +14,14 @@ from typing import Protocol
 from .paths.member_paths import split_member_path, stat_archive
 
 NTFS_TICK_NS = 100
-FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
+FINE_TICK_NS = 20_000_000  # file timestamps come from a kernel clock whose resolution may be as coarse as 16 ms
 SECOND_NS = 1_000_000_000
 COARSE_TICK_NS = 2 * SECOND_NS  # the time resolution of FAT; sshfs, HFS+ and exFAT over FUSE have whole seconds
 FRACTIONAL_TICKS_NS = (10_000_000, 1_000_000, 1_000)  # the time resolutions of exFAT, cloud drives and `utimes`
 
 
 class FileFacts(Protocol):
-    """A file as it is now, or as metadata has recorded it. A URL and an array have no time."""
+    """A file's size and modification time, from `stat` or from saved metadata. URLs and arrays have no such time."""
 
     @property
     def size_bytes(self) -> int | None: ...
@@ -37,7 +37,7 @@ class _Status:
 
 
 def is_unchanged(saved: FileFacts, current: FileFacts) -> bool:
-    """Return whether a video has its recorded size and time. A value that is unknown on either side is ignored.
+    """Return whether a video still has its saved size and modification time. Unknown values are not compared.
 
     False does not prove that the content has changed: the caller has to compare digests.
     """
@@ -64,7 +64,10 @@ def is_unchanged_at(path: str, saved: FileFacts) -> bool:
 
 
 def may_have_kept_time(saved: FileFacts, current: FileFacts) -> bool:
-    """Return whether a file has its recorded time, perhaps rounded by a move to a coarser file system."""
+    """Return whether a file still has its saved modification time, allowing for rounding.
+
+    Moving a file to a file system with coarser timestamps, such as FAT, rounds its modification time.
+    """
     if saved.modified_ns is None or current.modified_ns is None:
         return False
     tick_ns = estimate_tick_ns(current.modified_ns)
@@ -73,7 +76,7 @@ def may_have_kept_time(saved: FileFacts, current: FileFacts) -> bool:
 
 
 def estimate_tick_ns(time_ns: int) -> int:
-    """Return the coarsest resolution of the file systems that can store a time."""
+    """Guess a file system's timestamp resolution, in nanoseconds, from the trailing zeros of a timestamp."""
     if time_ns % SECOND_NS == 0:
         return COARSE_TICK_NS
     return next((tick_ns for tick_ns in FRACTIONAL_TICKS_NS if time_ns % tick_ns == 0), NTFS_TICK_NS)
@@ -84,12 +87,13 @@ get_version = attrgetter("st_size", "st_mtime_ns", "st_ctime_ns")
 
 
 def is_racy(status: os.stat_result, fine_tick_ns: int = 0) -> bool:
-    """Return whether a file is so new that another change could leave its times as they are, as in "racy git".
+    """Return whether a file changed so recently that a second change could get the same timestamp ("racy git").
 
     Args:
-        fine_tick_ns: How long a file is racy on a file system with subsecond times. The default, 0, suits files that
-            are only replaced atomically.
+        fine_tick_ns: How long a change counts as recent on a file system with subsecond timestamps. The default, 0,
+            suits files that are only replaced atomically.
     """
-    if status.st_mtime_ns % SECOND_NS:
+    has_subsecond_time = status.st_mtime_ns % SECOND_NS != 0
+    if has_subsecond_time:
         return fine_tick_ns > 0 and time.time_ns() - status.st_ctime_ns < fine_tick_ns
     return time.time_ns() - max(status.st_mtime_ns, status.st_ctime_ns) < COARSE_TICK_NS

@@ -20,12 +20,13 @@ def get_concurrency(location: str) -> int:
 
 
 def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, str]:
-    """Return a URL's fsspec file system and its path in there. Failures are raised as `error`."""
+    """Return the fsspec file system for a URL, and the path within that file system. Failures raise `error`."""
     try:
         import fsspec
     except ImportError:
         raise error(missing_extra_message(f"{display_location(url)}: a URL", "remote")) from None
-    url = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), url)  # per RFC 3986; fsspec rejects HTTP://
+    # Schemes are case-insensitive, but fsspec rejects `HTTP://`.
+    url = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), url)
     try:
         options = {}
         if is_http_url(url):
@@ -62,8 +63,8 @@ def _http_options() -> dict[str, Any]:
     class Request(aiohttp.ClientRequest):
         """Applies our proxy rules and pip's certificates to every request, including redirects.
 
-        aiohttp's `trust_env` ignores ALL_PROXY. It would also send passwords from `~/.netrc`, which the user did not
-        intend and which can make a server reject a signed URL.
+        aiohttp's own `trust_env` is not used, because it ignores ALL_PROXY and sends passwords from `~/.netrc`. An
+        unexpected password can make a server reject a signed URL.
         """
 
         def __init__(self, method: str, url: ParsedURL, **options: Any) -> None:
@@ -89,7 +90,7 @@ def glob_urls(url: str, *, error: type[VideoFeaturesError]) -> list[str]:
     try:
         filesystem.invalidate_cache()
         names = matching(path)
-        if not names and "[" in path:  # a folder may be named `Title [id]`
+        if not names and "[" in path:  # retry with literal brackets, for a folder such as `Title [id]`
             names = matching(path.replace("[", "[[]"))
     except Exception as cause:
         raise error(f"{display_location(url)}: cannot be listed ({describe_url_error(cause, url)})") from None

@@ -23,7 +23,7 @@ from .paths.locations import absolute_path
 
 log = logging.getLogger(__name__)
 
-MAX_LISTING_AGE_SECONDS = 5  # on cloud drives, the time of a folder never changes
+MAX_LISTING_AGE_SECONDS = 5  # listings must expire, because cloud drives never update a folder's mtime
 
 
 class LocalStorage(Storage):
@@ -62,11 +62,12 @@ class LocalStorage(Storage):
         return is_folder
 
     def _is_link_cycle(self, folder: str, entry: os.DirEntry[str]) -> bool:
-        """Return whether an entry is a symlink to an ancestor, physical or along the path that led here."""
+        """Return whether an entry links to a folder that contains it, on disk or via symlinks already followed."""
         if not entry.is_symlink():
             return False
         here = (self._root / folder).resolve()
-        visited = {(self._root / parent).resolve() for parent in PurePosixPath(folder, "x").parents}
+        relative = PurePosixPath(folder)
+        visited = {(self._root / ancestor).resolve() for ancestor in (relative, *relative.parents)}
         return Path(entry).resolve() in {here, *here.parents, *visited}
 
     def stat_files(self, folder: str, *, recursive: bool = True) -> dict[str, FileStat]:
@@ -88,7 +89,8 @@ class LocalStorage(Storage):
         status = self._stat_if_exists(folder)
         if status is None:
             return 0
-        if is_racy(status):  # the time may not show the next change, so return a new number on each call
+        # The folder has just changed, and another change might not update its mtime. Return a new number every time.
+        if is_racy(status):
             return time.perf_counter_ns()
         return hash((status.st_mtime_ns, time.monotonic() // MAX_LISTING_AGE_SECONDS))
 
@@ -122,7 +124,7 @@ class LocalStorage(Storage):
                 # The last file is metadata. It needs no fsync: if it is lost, the output is recomputed.
                 for name in others:
                     fsync_path(files[name], is_folder=False)
-                remove_file(self._root / last)  # no commit marker while old and new files mix
+                remove_file(self._root / last)  # old metadata must not describe a mix of old and new files
             else:
                 fsync_path(files[last])  # may be a folder, as some shards are
             for name in replaced:

@@ -1,4 +1,4 @@
-"""What a folder's file system is like: its clock, its type, and the names that it refuses."""
+"""Inspects a folder's file system: its clock, its type, and the characters that it forbids in names."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ def _measure_clock_offset(folder: Path, period: float) -> float:
 
 
 def updates_folder_times(folder: Path) -> bool:
-    """Return False if a folder is older than files that were renamed into it, as on cloud drives."""
+    """Return whether the file system updates a folder's mtime when a file is added. Cloud drives do not.
+
+    The test is that the folder is at least as new as a sample of its files.
+    """
     try:
         files = islice(folder.iterdir(), MAX_SAMPLED_FILES)
         latest_ns = max((file.stat().st_mtime_ns for file in files), default=0)
@@ -60,7 +63,7 @@ def find_forbidden_characters(folder: Path, name: str) -> list[str]:
     for character in sorted(UNPORTABLE_CHARACTERS.intersection(name)):
         try:
             _create_probe(folder, f"{character}.tmp")
-        except OSError as error:  # writing the real file reports any other cause
+        except OSError as error:  # other errors are reported later, when the real file is written
             if error.errno in (errno.ENOENT, errno.EINVAL, errno.EILSEQ) and folder.is_dir():
                 forbidden.append(character)
     return forbidden

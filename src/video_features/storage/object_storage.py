@@ -77,7 +77,7 @@ class ObjectStorage(Storage):
         with self._translate_errors(name), suppress(FileNotFoundError):
             if not hasattr(self._fs, "call_s3"):
                 return int(self._fs.size(self._address(name)))
-            # After a miss, s3fs would make another request, to see if the name is a folder.
+            # Call S3 directly. For a missing file, s3fs would send a second request to check for a folder.
             bucket, _, key = self._address(name).partition("/")
             return int(self._fs.call_s3("head_object", Bucket=bucket, Key=key, **self._fs.req_kw)["ContentLength"])
         return None
@@ -109,7 +109,7 @@ class ObjectStorage(Storage):
 
     @cached_property
     def _small_file_options(self) -> dict[str, int]:
-        """Options that save a request: newer versions of s3fs ask for a file's size, to fetch it in parallel parts."""
+        """Options for `cat_file` that turn off parallel downloads, for which s3fs first requests the file's size."""
         if hasattr(self._fs, "call_s3") and "max_concurrency" in inspect.signature(self._fs._cat_file).parameters:
             return {"max_concurrency": 1}
         return {}
@@ -167,12 +167,14 @@ class ObjectStorage(Storage):
         for name in names:
             self._update_listing(name, None)
         paths = {self._address(name) for name in names}
-        plain = {path for path in paths if not GLOB_CHARACTERS & set(path)}
+        # The bulk `rm` expands wildcards, so paths with such characters are removed one by one.
+        bulk_paths = {path for path in paths if not GLOB_CHARACTERS & set(path)}
         with self._translate_errors("", "removed", WriteError):
-            if len(plain) > 1:
-                with suppress(FileNotFoundError):  # some backends then skip the remaining files
-                    self._fs.rm(list(plain))  # a single request, where supported
-                    paths -= plain
+            if len(bulk_paths) > 1:
+                # A missing file may abort the bulk removal. All files are then removed one by one below.
+                with suppress(FileNotFoundError):
+                    self._fs.rm(list(bulk_paths))  # a single request, where supported
+                    paths -= bulk_paths
             list(self.map(remove, paths))
 
     def remove_unchanged(self, stats: Mapping[str, FileStat]) -> None:
@@ -180,7 +182,7 @@ class ObjectStorage(Storage):
             return
         entries = self._list(posixpath.commonpath([posixpath.dirname(name) for name in stats]), self._fs.find)
         unchanged = [name for name, stat in stats.items() if name in entries and _to_stat(entries[name]) == stat]
-        # Another process may rewrite a file right after the listing. Only a condition in the request rules that out.
+        # Another process may rewrite a file after the listing, so ask the server to delete only if the ETag matches.
         for start in range(0, len(unchanged), MAX_S3_DELETE_KEYS):
             etags = {name: entries[name].get("ETag") for name in unchanged[start : start + MAX_S3_DELETE_KEYS]}
             with self._translate_errors("", "removed", WriteError):
@@ -188,7 +190,7 @@ class ObjectStorage(Storage):
             self.remove(unsupported)
 
     def _remove_if_match(self, etags: Mapping[str, str | None]) -> list[str]:
-        """Remove the files that still have these ETags. Return the names that cannot be removed conditionally."""
+        """Remove the files that still have these ETags. Return the names for which the server does not support that."""
         if not hasattr(self._fs, "call_s3") or not all(etags.values()):
             return list(etags)
         from botocore.exceptions import ParamValidationError

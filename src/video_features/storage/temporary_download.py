@@ -34,7 +34,7 @@ class TemporaryDownload:
     url: str
     size_bytes: int | None = None  # the expected size, if known
     path: Path | None = None
-    check: Callable[[], None] | None = None  # raises if the object has been replaced by another
+    check: Callable[[], None] | None = None  # raises if the remote file has changed
 
     def __call__(self) -> Path:
         if self.path is not None:
@@ -59,7 +59,10 @@ class TemporaryDownload:
 
 
 def create_temporary_folder(owner: object) -> Path:
-    """Create a folder that is removed with `owner`, or at exit. Also cleans up after killed processes."""
+    """Create a temporary folder that is removed when `owner` is garbage-collected, or at exit.
+
+    The first call also removes the temporary folders that killed processes have left behind.
+    """
     _remove_leftovers()
     folder = tempfile.mkdtemp(prefix=f"video_features-{socket.gethostname()}-{os.getpid()}-")
     weakref.finalize(owner, _remove, folder, os.getpid())

@@ -1,4 +1,4 @@
-"""The rule for every write to a path of the user's choice.
+"""Keeps commands from overwriting their own inputs or unrelated files. If the destination already exists and is:
 
     an input, by any spelling or link        refused
     any other file that the user names       replaced           `WriteGuard`
@@ -41,7 +41,7 @@ from .paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
-# The files that commands write when `--output` is not a folder, or that users expect them to.
+# An output folder with one of these suffixes gets a warning, because the user probably expected a single file.
 FILE_SUFFIXES = (
     *(".csv", ".edl", ".json", ".jsonl", ".otio", ".parquet", ".srt", ".txt", ".vtt"),
     *(".h5", ".hdf5", ".npy", ".npz", ".pkl", ".pt", ".safetensors", ".tar"),
@@ -54,10 +54,10 @@ Entry = TypeVar("Entry", bound="WrittenFile")
 
 @dataclass
 class LazyInputs:
-    """Inputs that are listed once, and only if a destination exists.
+    """A command's input files, to be protected from overwriting. They are listed on first use, which may be slow.
 
     Attributes:
-        may_include: A cheap test of a location. If it returns False, the inputs need not be listed.
+        may_include: A quick test that returns False if a location cannot be an input, which avoids the listing.
     """
 
     list_paths: Callable[[], Iterable[PathLike]]
@@ -99,12 +99,12 @@ class WriteGuard:
     """Writes files without ever replacing one of a command's inputs.
 
     Args:
-        inputs: Paths, URLs, `LazyInputs` and other guards. A folder stands for the images in it. Anything else is
-            ignored, such as None or a table in memory.
+        inputs: The files to protect: paths, URLs, `LazyInputs` and other guards. A folder protects the images in it.
+            Other values, such as None or an in-memory table, are ignored.
     """
 
     def __init__(self, *inputs: object) -> None:
-        # Absolute, because a result keeps its guard while the working directory may change.
+        # Store absolute paths, because the working directory may change before the guard is used to save a file.
         paths = [to_absolute_location(path) for path in inputs if isinstance(path, str | os.PathLike) and path]
         self._inputs: list[LazyInputs] = [LazyInputs(paths.copy)]
         for item in inputs:
@@ -154,12 +154,13 @@ class WriteGuard:
         if not _exists(location):
             return False
         candidates = [location]
+        # An image may be a frame of a video that was passed as a folder.
         if isinstance(location, Path) and (mimetypes.guess_type(location.name)[0] or "").startswith("image/"):
             candidates.append(Path(os.path.realpath(location)).parent)
         return any(inputs.includes(candidate) for inputs in self._inputs for candidate in candidates)
 
     def check_replaceable(self, location: Location, command: str, is_ours: Callable[[], bool]) -> None:
-        """Raise OutputError if a file in a command's folder exists, and is an input or was not written by it."""
+        """Raise OutputError if writing to `location` would replace an input, or a file that `command` did not write."""
         if not _exists(location):
             return
         if self.is_input(location):
@@ -173,7 +174,7 @@ class WriteGuard:
 
 @dataclass(frozen=True)
 class WrittenFile:
-    """A line of a `Journal`: the name of a file, and its size, time and digest when it was written."""
+    """An entry of a `Journal`: a file's name, with the size, modification time and SHA-256 that it was written with."""
 
     file: str
     size_bytes: int = 0
@@ -201,15 +202,15 @@ class WrittenFile:
 class Journal(Generic[Entry]):
     """A hidden file that lists what a command wrote into a folder.
 
-    It gets a line for each file just before the file is renamed into place. After a crash at any point, the file
-    therefore matches either its old line or its new one.
+    An entry is appended just before each file is renamed into place. So after a crash at any point, the file on disk
+    matches either its previous entry or its new entry.
     """
 
     path: Path
     entry_type: type[Entry]
 
     def read(self) -> dict[str, list[Entry]]:
-        """Return the versions of each file, oldest first."""
+        """Return {file name: its entries, oldest first}. A file has one entry for each time that it was written."""
         versions = defaultdict(list)
         with suppress(FileNotFoundError), self.path.open("rb") as file:
             for line in file:
@@ -219,7 +220,7 @@ class Journal(Generic[Entry]):
         return dict(versions)
 
     def add(self, entry: Entry, finished: Path) -> Entry:
-        """Complete an entry with the size, time and digest of a finished file, and append it."""
+        """Add the size, modification time and hash of the file `finished` to an entry, and append it to the journal."""
         status = finished.stat()
         digest = hash_files([finished])
         entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
@@ -230,10 +231,10 @@ class Journal(Generic[Entry]):
 
 
 class GuardedFolder:
-    """A folder or URL of the user's choice, in which a command replaces and removes only its own files.
+    """An output folder or URL in which a command may replace and remove only the files that it wrote itself.
 
     Args:
-        command: The name in messages. Its first word also names the journal.
+        command: The command's name, for messages. Written files are listed in a journal named after its first word.
         recognize: Returns whether the command wrote a file that is not in the journal, judging by its content.
             Legacy folders and object storage have no journal.
 
@@ -273,7 +274,8 @@ class GuardedFolder:
             if self._journal is not None:
                 versions = self._written.setdefault(name, [])
                 path = self._journal.path.parent / name
-                if not versions and path.exists():  # a legacy file, which must stay ours if the rename fails
+                # The file predates the journal. Record it too, so that it is still recognized if the rename fails.
+                if not versions and path.exists():
                     versions.append(self._journal.add(WrittenFile(name), path))
                 versions.append(self._journal.add(WrittenFile(name), temporary))
 
@@ -303,7 +305,7 @@ class GuardedFolder:
 
 
 def warn_if_named_like_a_file(folder: Location, *, hints: Iterable[Hint] = ()) -> None:
-    """Warn about an output folder such as `pairs.csv`, unless it exists already."""
+    """Warn if a new output folder has a name like `pairs.csv`, which suggests that the user expected a file."""
     name = display_location(folder)
     if name.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(folder):
         log.warning(Message("{output} is a folder, not a file: the outputs go into {}/", name, hints=hints))

@@ -4,5 +4,5 @@
     archive_scan ─┼─→ Listing ─→ selection.select_inputs ─→ the inputs, and warnings about the other files
     bucket_scan  ─┘
 
-`skip_rules` has the names that are never footage, such as recycle bins. `globbing` matches patterns and walks folders.
+`skip_rules` lists the files and folders to ignore, such as recycle bins. `globbing` matches patterns and walks folders.
 """

@@ -75,9 +75,10 @@ def disk_cached(
             from torchvision.models import get_model_weights
             ...
 
-    Arguments must be positional. They and the result must be JSON values, so tuples come back as lists. The cache key
-    covers the arguments, the versions of Python and the libraries, and the source of this package and the function's.
-    Corrupt entries are recomputed. Nothing is cached if the function raises, or if a version or the source is unknown.
+    Arguments must be positional. The arguments and the result must be JSON values, so tuples come back as lists. The
+    cache key covers the arguments, the versions of Python and the libraries, and the source code of this package and of
+    the function's package. Corrupt entries are recomputed. Nothing is cached if the function raises, or if a version or
+    the source code cannot be determined.
 
     Args:
         *libraries: Distribution names of the packages that the result depends on.
@@ -116,7 +117,7 @@ def _read_or_compute(path: Path, key: str, compute: Callable[[], str]) -> str:
     text = read_cache_entry(path, key)
     handler = _miss_handler.get()
     if text is None and handler is not None:
-        _miss_handler.set(None)
+        _miss_handler.set(None)  # the handler runs only for the first miss
         handler()
         text = read_cache_entry(path, key)
     if text is None:
@@ -129,7 +130,7 @@ def _read_or_compute(path: Path, key: str, compute: Callable[[], str]) -> str:
 
 
 def _cache_key(function: Callable[..., Any], arguments: tuple[Any, ...], libraries: tuple[str, ...]) -> str | None:
-    """Return everything that a result depends on, or None if a version or the source is unknown."""
+    """Return a cache key for a call, or None if a library's version or the source code cannot be determined."""
     try:
         versions = {name: _version(name) for name in libraries}
         code = code_digest(function.__module__)
@@ -175,7 +176,7 @@ def code_files(module: str) -> list[Path]:
 
 
 def code_digest(module: str) -> str:
-    """Return a digest of `code_files`. All modules of this package share one cached digest."""
+    """Return a hash of the source code of this package and of the package that contains `module`."""
     is_in_this_package = module.partition(".")[0] == __name__.partition(".")[0]
     return _code_digest(__name__ if is_in_this_package else module)
 

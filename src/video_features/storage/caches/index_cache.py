@@ -90,7 +90,7 @@ class IndexCache:
                 log.debug("The index cache cannot be written: %s", error)
 
     def keep_only(self, keys: Collection[str]) -> None:
-        """Evict the outputs that were deleted or rewritten."""
+        """Delete all chunks whose key is not in `keys`, such as the chunks of deleted or rewritten outputs."""
         with self._lock, log_and_ignore(sqlite3.Error, log, "Cannot clean the index cache"):
             stored = self._databases[0].execute("SELECT DISTINCT key FROM pieces")
             stale = [row for row in stored if row[0] not in keys]
@@ -107,15 +107,17 @@ class IndexCache:
 def _get_cache_path(root: Location) -> Path:
     location = absolute_path(root) if isinstance(root, Path) else display_location(root)
     name = short_hash(f"{CHUNK_FORMAT} {location}")
-    # SQLite corrupts a file if locks do not reach the other machines, as with sshfs, `nolock` or `localflock`.
+    # On a network mount, use one database per host. File locks may not reach other machines (sshfs, `nolock`,
+    # `localflock`), and SQLite would then corrupt a shared file.
     if get_mount_type(cache_folder()) in (*NETWORK_MOUNTS, *BUCKET_MOUNTS):
         name = short_hash(f"{name} {socket.gethostname()}")
     return cache_folder() / "view" / f"{name}.sqlite"
 
 
 def _open_cache_file(path: Path) -> sqlite3.Connection:
+    """Open a cache database, and reset it if it is corrupt. Also delete other databases that are long unused."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.touch(0o600)  # other users of a shared cache may have no access to the features
+    path.touch(0o600)  # private, because the cache may reveal features that other users must not read
     for other in path.parent.glob("*.sqlite"):
         with log_and_ignore(OSError, log, "Not evicting %s", other):  # another user's file, or just removed
             if time.time() - other.stat().st_mtime > MAX_IDLE_SECONDS:
@@ -136,7 +138,7 @@ def _connect(path: str) -> sqlite3.Connection:
 
 
 class ChunkWriter:
-    """Collects chunks from any thread, and stores them some megabytes at a time. `close` stores the rest."""
+    """Buffers chunks from any thread, and writes them to the cache in large batches. `close` flushes the buffer."""
 
     def __init__(self, cache: IndexCache) -> None:
         self._cache = cache
@@ -149,7 +151,7 @@ class ChunkWriter:
             self._chunks.append((key, number, content))
             self._num_bytes += len(content)
         if self._num_bytes > BYTES_PER_TRANSACTION:
-            self.close()
+            self.close()  # only flushes; the writer stays usable
 
     def close(self) -> None:
         with self._lock:

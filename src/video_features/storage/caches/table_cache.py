@@ -3,8 +3,9 @@
     sidecars-01798417084332960052-1f3a9c2e.zip      100,000 rows
     sidecars-01798417099120473310-77b0c1d4.zip      1 row, added later
 
-Each file is written atomically and never changed, and has a JSON member for each column of each batch of rows. A file
-that fails its CRC is ignored. Keys depend on all inputs of their rows, so a row may be lost, but is never wrong.
+Each ZIP file is written atomically and never changed. It stores batches of rows, with one JSON member per column. A
+file that fails its CRC check is ignored. A row's key must cover everything that the row was computed from, so that a
+lookup may miss, but never returns an outdated row.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class TableCache(Generic[Row]):
     """Rows of JSON values, keyed by their first field, an integer. A new row replaces a row with the same key.
 
     Args:
-        folder: Shared by related tables. Its siblings are deleted when they have been idle for long.
+        folder: Holds this table and related tables. Folders next to it are deleted after `MAX_IDLE_SECONDS` unused.
         name: The start of this table's file names.
     """
 
@@ -82,13 +83,13 @@ class TableCache(Generic[Row]):
 
     def save(self) -> None:
         """Write the new rows. Rewrite the whole table if most saved rows are obsolete, or it has too many files."""
-        is_obsolete = self._num_saved > 2 * len(self._rows)
-        if not self._unsaved and not is_obsolete:
+        is_mostly_obsolete = self._num_saved > 2 * len(self._rows)
+        if not self._unsaved and not is_mostly_obsolete:
             return
         self.read_new_files()
         unsaved, self._unsaved = self._unsaved, {}
         try:
-            if is_obsolete or len(self._files) >= MAX_FILES:
+            if is_mostly_obsolete or len(self._files) >= MAX_FILES:
                 replaced, self._files, self._num_saved = self._files, set(), 0
                 self._write_file(list(self._rows.values()))
                 for path in replaced:
@@ -111,7 +112,8 @@ class TableCache(Generic[Row]):
     def _write_file(self, rows: Sequence[Row]) -> None:
         if not rows:
             return
-        self._folder.mkdir(0o700, parents=True, exist_ok=True)  # other users may have no access to what is cached
+        # Keep the folder private, because the cache may describe files that other users must not read.
+        self._folder.mkdir(0o700, parents=True, exist_ok=True)
         path = self._folder / f"{self._name}-{time.time_ns():020}-{uuid.uuid4().hex[:8]}.zip"
         with atomic_write(path) as temporary, zipfile.ZipFile(temporary, "w") as archive:
             for batch, start in enumerate(range(0, len(rows), ROWS_PER_BATCH)):

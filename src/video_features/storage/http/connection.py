@@ -1,4 +1,4 @@
-"""How HTTP(S) connections are made: through which proxy, and trusting the same certificate authorities as pip."""
+"""Chooses the proxy and the trusted certificate authorities for HTTP(S) connections, as pip does."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CA_VARIABLES = ("PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
-# Debian, Red Hat and SUSE. Portable Python builds, such as conda's and uv's, may not find these on their own.
+# The CA bundles of Debian, Red Hat and SUSE. Portable Python builds, such as conda's and uv's, may not find them.
 LINUX_BUNDLES = (
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -70,7 +70,7 @@ def get_proxy(url: str, *, with_socks: bool = False) -> urllib.parse.SplitResult
     address = get_proxies(with_socks=with_socks).get(server.scheme)
     if address is None or proxy_bypass(server.netloc.rpartition("@")[2]):
         return None
-    with suppress(ValueError):  # its message may quote part of the password
+    with suppress(ValueError):  # the error's message may quote part of the password
         proxy = urllib.parse.urlsplit(address)
         if proxy.hostname and proxy.port != 0:  # `port` raises ValueError if it is not a number
             return proxy

@@ -1,4 +1,4 @@
-"""Retries transient HTTP failures, also of the Hugging Face Hub, honoring `Retry-After` and per-host rate limits."""
+"""Retries transient failures of HTTP and Hugging Face Hub requests, honoring `Retry-After` and rate limits."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 Headers = Mapping[str, str] | Message
 
-# Below the 600 s after which an isolated worker that decodes no frame is reported as a hung decoder.
+# Must stay below the default `stall_limit_seconds` (600), or a waiting worker would be mistaken for a hung decoder.
 MAX_RETRY_WAIT_SECONDS = 300.0
 LOGGED_WAIT_SECONDS = 5.0  # only longer waits are logged
 JITTER = 0.2  # waits are extended by up to this fraction, so that processes do not all retry at the same moment
@@ -41,8 +41,8 @@ class RetryableError(OSError):
 
 
 # Per-host state, shared by all requests of this process.
-_refused_since: dict[str, float] = {}  # the first Retry-After since the last success
-_rate_limited_until: dict[str, float] = {}  # only 429 applies to the entire host; 503 may concern a single file
+_refused_since: dict[str, float] = {}  # when each host first sent Retry-After since its last successful response
+_rate_limited_until: dict[str, float] = {}  # set by HTTP 429 only, because a 503 may concern a single file
 
 
 def is_retryable_status(status: int) -> bool:
@@ -69,8 +69,8 @@ def call_with_retries(
     Args:
         url: Identifies the host, whose rate limit all requests share.
         pauses: Seconds before each retry. `Retry-After` can extend the pauses and add retries.
-        max_wait: The longest total wait for `Retry-After`. Once a host has used it up, later requests get only
-            `pauses` until one succeeds.
+        max_wait: The longest total wait for `Retry-After`, in seconds. After a host has refused requests for this
+            long, its `Retry-After` is ignored until a request succeeds.
     """
     host = url_host(url)
     waited = 0.0
@@ -84,7 +84,7 @@ def call_with_retries(
         except RetryableError as error:
             now = time.monotonic()
             retry_after = error.retry_after
-            # How long the host has kept sending Retry-After, to any request of this process, counts toward `max_wait`.
+            # Time that other requests have already spent waiting for this host also counts toward `max_wait`.
             refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
             spent_seconds = max(waited, refused_seconds)
             pause = pauses[min(attempts, len(pauses)) - 1]  # the last pause repeats
@@ -148,7 +148,7 @@ def call_hub_with_retries(
 def with_pip_certificates(request: Callable[[], T]) -> T:
     """Call a `huggingface_hub` function, and retry with `ssl_context` if it rejects the server's certificate.
 
-    The library's client is process-wide, so it is replaced only after it has failed.
+    The retry replaces the library's HTTP client for the whole process, so the default client is tried first.
     """
     import huggingface_hub
 
@@ -159,11 +159,13 @@ def with_pip_certificates(request: Callable[[], T]) -> T:
     except Exception as error:
         if not is_certificate_error(error) or not hasattr(huggingface_hub, "set_client_factory"):  # added in 1.0
             raise
-    failed = huggingface_hub.get_session()
+    old_client = huggingface_hub.get_session()
     huggingface_hub.set_client_factory(
-        lambda: type(failed)(verify=ssl_context(), event_hooks=failed.event_hooks, follow_redirects=True, timeout=None)
+        lambda: type(old_client)(
+            verify=ssl_context(), event_hooks=old_client.event_hooks, follow_redirects=True, timeout=None
+        )
     )
-    huggingface_hub.constants.HF_HUB_DISABLE_XET = True  # Xet has its own HTTP client
+    huggingface_hub.constants.HF_HUB_DISABLE_XET = True  # Xet downloads would bypass the new client
     return request()
 
 

@@ -1,14 +1,15 @@
-"""Claims, which divide videos among processes that share an output folder.
+"""Claims are lock files that let several processes share an output folder without computing the same output.
 
     .video_features/claims/
         3f9a….lease     one per process: its host and PID, touched regularly as a heartbeat
         3f9a….name      contains "3f9a….lease"
         c01d….claim     one per claimed output: a hard link to (or a copy of) its owner's .name file
-        c01d….claim~    for a moment: a claim on the right to remove that claim, whose owner has died
+    c01d….claim~    short-lived: held by the process that is removing a dead process's claim
 
-A claim is taken over immediately if its process has died on this host, and otherwise after `lease_seconds` without a
-heartbeat. So two processes work on the same output only if one was suspended for that long. Even then no file is
-corrupted, because all writes are atomic. The file system only needs exclusive creation and `unlink`.
+If a claim's owner ran on this host and has died, another process takes the claim over immediately. Otherwise, the claim
+expires after `lease_seconds` without a heartbeat. Two processes can therefore work on the same output only if the owner
+was suspended for that long. Even then no file is corrupted, because all writes are atomic. The file system only needs
+exclusive creation and `unlink`.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ LEASE_NAME = re.compile(r"[\w-]+\.lease")
 
 
 class ClaimManager:
-    """This process's claims under `root`. An output is identified by the path of its sidecar file.
+    """Acquires this process's claims (locks) on outputs under `root`. Each output is identified by its sidecar path.
 
     All processes must use the same `lease_seconds`, and the same `folder` for the claim files.
     """
@@ -54,7 +55,7 @@ class ClaimManager:
         self._ownerless_since: dict[Path, float] = {}
         self._heartbeats: dict[str, tuple[int, float]] = {}  # by lease name: (latest heartbeat, time first seen)
         self._takeovers = Counter[tuple[Path, str | None]]()  # failed takeovers, by claim file and lease name
-        self._holders: dict[str, str | None] = {}  # lease names by claim file name, as last read, oldest first
+        self._holders: dict[str, str | None] = {}  # {claim file's name: its owner's lease}, least recently read first
         self._num_polls = 0
 
     def claim(self, sidecars: Iterable[Path]) -> Claim | None:
@@ -68,14 +69,14 @@ class ClaimManager:
             return self._claim(sorted(sidecars))
 
     def is_claimed(self, sidecars: Iterable[Path]) -> bool:
-        """Return whether any of these outputs has a claim file, even one of a dead process."""
+        """Return whether any of these outputs has a claim file, even if the claim's owner has died."""
         return any(map(os.path.lexists, self.list_claim_files(sidecars)))
 
     def poll(self) -> set[Path]:
-        """Return the claim files whose processes seem alive. For any other output, `claim` may succeed.
+        """Return the claim files whose owners appear to be alive. Outputs without such a file are worth claiming.
 
-        A waiting process calls this regularly, so its cost does not grow with the claims: it lists the folder, reads
-        the new claims and one known claim, and checks one lease.
+        Waiting processes call this often, so it does little I/O: it lists the folder, reads the new claim files,
+        rereads one known claim file, and checks one owner's heartbeat.
         """
         with translate_write_errors(self._folder):
             try:
@@ -96,7 +97,10 @@ class ClaimManager:
                 self._holders[name] = _read_claim(self._folder / name)
 
     def _check_next_lease(self, names: set[str]) -> set[str]:
-        """Check one holder's lease per call, in turn, and remove it if it has expired. Return the remaining leases."""
+        """Check the heartbeat of one claim owner, a different owner on each call, and remove its lease if expired.
+
+        `names` lists the claims folder. Returns the names of the lease files that remain.
+        """
         leases = names.intersection(self._holders.values())
         self._num_polls += 1
         if leases:
@@ -119,6 +123,7 @@ class ClaimManager:
             self._lease = None
 
     def _claim(self, sidecars: list[Path]) -> Claim | None:
+        """Claim all of these outputs or none of them. Start a new lease first if this process has no valid lease."""
         if self._lease is not None and not self._lease.is_held():
             self.close()
         if self._lease is None:
@@ -139,7 +144,8 @@ class ClaimManager:
         """Remove the leases of killed processes, and start this process's heartbeat."""
         self._folder.mkdir(parents=True, exist_ok=True)
         for name in {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}:
-            with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):  # it may never block this run
+            # Failing to remove an old lease is not an error here, because it may never block this run.
+            with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):
                 if self._has_expired(name):
                     self._remove_lease(name)
         lease = Lease(self._folder / f"{uuid.uuid4().hex}.lease", self._lease_seconds)
@@ -161,7 +167,8 @@ class ClaimManager:
         owner = _read_claim(path)
         if not self._is_abandoned(path, owner):
             return False
-        # Without this guard, a second process could remove the claim that the first has just put in its place.
+        # Lock the takeover itself. Otherwise, two processes could both see the abandoned claim, and the slower process
+        # would remove the faster one's new claim.
         guard = path.with_name(f"{path.name}~")
         if not self._acquire(guard, lease, guard):
             return False
@@ -181,7 +188,8 @@ class ClaimManager:
     def _remove_abandoned(self, path: Path, owner: str | None, sidecar: Path) -> None:
         try:
             if owner and LEASE_NAME.fullmatch(owner):
-                self._remove_lease(owner)  # first, so that a process that was only suspended leaves its claims alone
+                # Remove the lease first. If its owner was only suspended, it then sees that it has lost its claims.
+                self._remove_lease(owner)
             remove_stale_temporaries(sidecar)
             remove_file(path)
         except OSError as error:
@@ -205,7 +213,8 @@ class ClaimManager:
             return _create_exclusive(path, name)
         try:
             path.hardlink_to(_link_target(lease.path))
-        except FileExistsError:  # possibly our own link: network file systems resend unanswered requests
+        except FileExistsError:
+            # The link may be our own: a network file system repeats a request if the response was lost.
             return path not in self._held and _read_claim(path) == name
         except OSError:
             return _create_exclusive(path, name)
@@ -214,13 +223,15 @@ class ClaimManager:
     def _is_abandoned(self, path: Path, owner: str | None) -> bool:
         """Return whether the process that created a claim file has died. `owner` is the file's content."""
         if not owner:
-            # The file is being created or removed. If it stays empty, its process was killed, or a cache is stale.
+            # The file is being created or removed. If it stays empty for a whole lease, assume that its creator was
+            # killed.
             since = self._ownerless_since.setdefault(path, time.monotonic())
             return time.monotonic() - since >= self._lease_seconds
         self._ownerless_since.pop(path, None)
         return not LEASE_NAME.fullmatch(owner) or self._has_expired(owner)
 
     def _has_expired(self, name: str) -> bool:
+        """Return whether the process behind the lease file `name` has exited or stopped sending heartbeats."""
         holder = read_lease(self._folder / name, self._lease_seconds)
         if holder is None or not holder.is_alive:
             return True
@@ -235,7 +246,8 @@ class ClaimManager:
                 ),
                 hints=["give all processes the same value"],
             )
-        # A heartbeat with a date in the future expires too, once it has stayed the same for long enough.
+        # With clock skew, a heartbeat may be dated in the future and never look old. So also measure, on this machine's
+        # clock, how long the heartbeat has stayed unchanged.
         heartbeat_ns, seen_at = self._heartbeats.get(name, (None, 0.0))
         if heartbeat_ns != holder.heartbeat_ns:
             self._heartbeats[name] = holder.heartbeat_ns, time.monotonic()
@@ -313,7 +325,8 @@ def _read_claim(path: Path) -> str | None:
 def _release_file(path: Path) -> None:
     """Remove a claim file or its link target.
 
-    Windows refuses while other processes read the file. They read it briefly and often, so retry at a fixed interval.
+    Windows cannot remove a file that another process is reading. Such reads are brief but frequent, so the removal is
+    retried at a short, fixed interval.
     """
     deadline = time.monotonic() + RELEASE_SECONDS
     with log_and_ignore(OSError, log, "Leaving %s to expire with this process", path):
@@ -327,7 +340,7 @@ def _release_file(path: Path) -> None:
 
 
 def _link_target(lease: Path) -> Path:
-    """Return the file that holds a lease's name, to which its process's claims are hard links."""
+    """Return the `.name` file of a lease. All claim files of the lease's process are hard links to that file."""
     return lease.with_suffix(".name")
 
 

@@ -1,4 +1,4 @@
-"""Inter-process locks on single files. They use the system's locks, which are cheap, or else claims.
+"""Inter-process locks on single files: OS file locks where supported, and otherwise lock files (see `claims`).
 
 A system lock outlives a crashed NFS client, and a suspended process keeps its locks, so every wait has a time limit.
 """
@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 LOCKS_UNSUPPORTED_ERRNOS = {errno.ENOSYS, errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOLCK}
 CLAIM_SECONDS = 30.0
 LEASE_SECONDS = 120.0  # an NFS 4 server frees the locks of a crashed client after 90 s
-UNKNOWN_HOLDER_SECONDS = 3600.0  # releases up to 0.3 send no heartbeat
+UNKNOWN_HOLDER_SECONDS = 3600.0  # how long to wait for a holder without a heartbeat, as in releases up to 0.3
 BRIEF_LOCK_SECONDS = 10.0
 QUIET_SECONDS = 2.0
 POLL_SECONDS = 0.1
@@ -51,6 +51,7 @@ def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None) -> Itera
 
 
 def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
+    """Wait until the lock is acquired. Raises OSError if the process that holds it stops sending heartbeats."""
     wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
     alive_at_seconds = 0.0
     while not lock.try_acquire():
@@ -66,28 +67,32 @@ def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
 
 @contextmanager
 def brief_lock(path: Path) -> Iterator[None]:
-    """Lock `path` for one write to a log. If the lock is stuck, warn and go ahead: readers skip a damaged line."""
+    """Lock `path` for one write to a log file.
+
+    After `BRIEF_LOCK_SECONDS`, warn and run the block without the lock. At worst that garbles a line, which readers of
+    the log skip.
+    """
     wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
     with closing(_Lock(path)) as lock:
         while not lock.try_acquire():
-            if path in _stuck_locks:
+            if path in _stuck_locks:  # a wait for this lock has already timed out
                 break
             if wait.seconds > BRIEF_LOCK_SECONDS:
                 log.warning("%s: is held by a process that has stopped, so the log is written without it", path)
                 _stuck_locks.add(path)
             wait.pause(path, None)
-        else:
+        else:  # the lock was acquired
             _stuck_locks.discard(path)
         yield
 
 
 class _Lock:
-    """A system lock on a file, which falls back to a claim if the file system does not support locks."""
+    """An OS lock on a file. If the file system does not support locks, a lock file from `ClaimManager` is used."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._resources = ExitStack()
-        self._claims: ClaimManager | None = None  # once the system has refused to lock
+        self._claims: ClaimManager | None = None  # set once OS locks have turned out to be unsupported
 
     def try_acquire(self) -> bool:
         if self._claims is None:

@@ -1,7 +1,7 @@
 """An inter-process lock on a folder that also works in object storage.
 
-Object storage has no locks, so each process writes a ticket, waits, and lists all tickets. The oldest live one wins,
-with ties broken by name:
+Object storage has no locks, so each process writes an empty "ticket" file, waits, and lists all tickets. The oldest
+ticket of a live process wins, with ties broken by name:
 
     .turn-hostA~41~9c…          12:00:03   holds the lock
     .turn-hostA~41~9c…~alive    12:05:03   its heartbeat
@@ -39,7 +39,8 @@ STALE_SECONDS = 1800.0  # a ticket expires after this long without a heartbeat
 def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking: bool) -> Iterator[bool]:
     """Lock a folder for the duration of the block, and yield whether that succeeded.
 
-    Local folders use a claim. `lease_seconds` and `blocking` apply only to them: object storage never waits.
+    `lease_seconds` and `blocking` apply only to local folders. In object storage, a lock that is taken is not waited
+    for.
     """
     root = storage.local_path("")
     if root is not None:
@@ -76,7 +77,7 @@ def _send_heartbeats(storage: Storage, ticket: str, released: threading.Event) -
 def _live_tickets(storage: Storage, folder: str) -> Iterator[tuple[datetime, str]]:
     """Yield (creation time, name) for the tickets of live processes, and remove the stale ones.
 
-    Our own ticket is new, so the latest time is the present by the server's clock.
+    The newest timestamp serves as the server's current time, because this process has just written its ticket.
     """
     stats = storage.stat_files(folder, recursive=False)
     times = {name: stat.modified for name, stat in stats.items() if posixpath.basename(name).startswith(TICKET_PREFIX)}

@@ -1,8 +1,8 @@
-"""Leases: files that name a process, and whose modification time shows that it is still alive.
+"""A lease is a file that a process touches regularly, so that other processes can tell that it is still alive.
 
-They have the format of filelock's `SoftFileLease`, which releases up to 0.3 use, so that old and new releases can
-share a folder. `SoftFileLease` itself needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE mounts
-lack.
+Leases use the file format of filelock's `SoftFileLease`, so that this release can share a folder with releases up to
+0.3. `SoftFileLease` itself is not used: it needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE
+mounts lack.
 """
 
 from __future__ import annotations
@@ -54,7 +54,10 @@ class Lease:
         threading.Thread(target=self._send_heartbeats, name="lease", daemon=True).start()
 
     def is_held(self) -> bool:
-        """Return False if the lease expired while this process was suspended, and in a forked child."""
+        """Return whether this process still owns the lease. A forked child never does.
+
+        The lease is lost if another process removed it as expired while this process was suspended.
+        """
         if os.getpid() != self._pid:
             return False
         if time.time() - self._renewed_at > self._seconds:
@@ -87,7 +90,7 @@ class Lease:
 
 @dataclass(frozen=True)
 class LeaseHolder:
-    """The process that a lease names. Times come from the file system's clock."""
+    """The process that owns a lease file, and its last heartbeat. Times come from the file system's clock."""
 
     host: str
     process: int
@@ -109,7 +112,10 @@ class LeaseHolder:
 
 
 def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
-    """Return a lease's holder, or None if the file is gone. A damaged or empty lease lasts `default_seconds`."""
+    """Return the process that owns a lease file, or None if the file is gone.
+
+    A damaged or empty file counts as a lease of `default_seconds` by an unknown process.
+    """
     try:
         with path.open("rb") as file:  # unlike `stat`, opening bypasses the attribute cache of NFS
             lines = os.fsdecode(file.read()).splitlines()
@@ -124,6 +130,7 @@ def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
         host, pid, seconds = fields["host"], int(fields["pid"]), float(fields["duration"])
     except (KeyError, ValueError):
         return LeaseHolder("an unknown host", 0, default_seconds, heartbeat_ns, silent_seconds)
+    # A process in another container is invisible from here, and must not be mistaken for a dead process.
     is_pid_visible = fields.get("namespace") in (None, _get_pid_namespace())
     has_exited = is_pid_visible and is_process_dead(host, pid)
     return LeaseHolder(host, pid, seconds, heartbeat_ns, silent_seconds, has_exited)
@@ -148,7 +155,7 @@ class Wait:
         return time.monotonic() - self._started_at
 
     def pause(self, path: Path, holder: LeaseHolder | None) -> None:
-        """Sleep for as long as the wait has lasted, up to the maximum."""
+        """Sleep before the next attempt. Each pause doubles the total wait, until pauses reach `max_pause_seconds`."""
         if self.seconds >= self._next_message_seconds:
             self._next_message_seconds = self.seconds + REMINDER_SECONDS
             log.info("Waiting for another process that holds %s%s", path, f" ({holder})" if holder else "")

@@ -14,7 +14,7 @@ from ...errors import one_line_message, redact_location
 
 Location = Path | str  # a local path, or a remote URL
 URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://")
-# HTTP servers cannot be listed, and `?` starts a query in their URLs. In other URLs it is part of the name.
+# HTTP URLs are special: they cannot be listed, and `?` starts a query. In other URLs, `?` is part of the name.
 HTTP_SCHEMES = ("http:", "https:")
 REDACTED_SUFFIX = "?…"  # marks a stored URL whose query or credentials were removed
 # Cameras and broadcasts, which are endless and cannot be read twice.
@@ -63,7 +63,7 @@ def is_live_stream(location: str) -> bool:
 def to_stored_location(location: str) -> str:
     """Remove secrets from a location for storing in metadata, and append `?…` if the URL no longer works without them.
 
-    The fragment is dropped without a mark, because servers never see it.
+    Removing only a `#fragment` adds no `?…`, because fragments are never sent to the server.
     """
     redacted = redact_location(location)
     return redacted if redacted in (location, location.partition("#")[0]) else f"{redacted}{REDACTED_SUFFIX}"
@@ -101,15 +101,15 @@ def join_location(folder: Location, name: str) -> Location:
 
 
 def absolute_path(path: str | os.PathLike[str]) -> Path:
-    """Return the absolute path without resolving links, because outputs are named after the links."""
+    """Return the absolute path without resolving symlinks, because outputs are named after the link, not its target."""
     return Path(os.path.abspath(path))  # noqa: PTH100
 
 
 def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()) -> str:
     """Return the absolute path that metadata records for a local video. A symlink to a video keeps its own name.
 
-    Symlinks among the parent folders are resolved, so that every path to a folder gives the same addresses. If the
-    video is below one of the input `folders`, symlinks below that input folder are not resolved.
+    Symlinks among the parent folders are resolved, so that a video gets the same path however its folder was reached.
+    If the video is inside one of the input `folders`, only that folder is resolved, and not the symlinks within it.
     """
     path = Path(path)
     if path.name in ("", ".."):
@@ -118,18 +118,18 @@ def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()
         absolute = absolute_path(path)
         if isinstance(folder, Path) and absolute != folder and absolute.is_relative_to(folder):
             address = Path(os.path.realpath(folder), absolute.relative_to(folder))
-            # `link/..` is the parent of the link's target, which `absolute_path` does not know.
+            # `absolute_path` removes `link/..` as text, which may give another file. Check that it has not.
             if ".." not in path.parts or os.path.realpath(address) == os.path.realpath(path):
                 return str(address)
     return str(Path(os.path.realpath(path.parent), path.name))
 
 
 class LocalAddresses:
-    """`local_address` for many files. The links on the way to a folder are resolved once per second, not per file."""
+    """A faster `local_address` for many files. It caches each folder's resolved path for up to one second."""
 
     def __init__(self, folders: Sequence[Location] = ()) -> None:
         self._folders = folders
-        self._prefixes: dict[str, str] = {}  # by folder, as it was given
+        self._prefixes: dict[str, str] = {}  # {folder as given: its resolved path, ending in a separator}
         self._expires_at = 0.0
 
     def get(self, file: str) -> str:
@@ -215,7 +215,7 @@ def split_location(location: Location) -> tuple[Location, str]:
 
 
 def canonical_location(path: str) -> str:
-    """Return one spelling for all ways to a file or folder: resolve every link, and drop a URL's redaction mark."""
+    """Return a canonical form for comparisons: a path with all symlinks resolved, or a URL without a trailing `?…`."""
     return path.removesuffix(REDACTED_SUFFIX) if is_remote(path) else os.path.realpath(to_local_path(path))
 
 

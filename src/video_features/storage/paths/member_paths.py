@@ -24,11 +24,12 @@ TAR_EXTENSION = r"(?:tar(?:\.(?:gz|bz2|xz|zstd?))?|tgz|tbz2?|txz|tzst)"
 ARCHIVE_EXTENSION = rf"(?i:{TAR_EXTENSION}|zip|parquet)(?=[/\\?#]|$)"
 ARCHIVE_SUFFIX = re.compile(rf"\.{ARCHIVE_EXTENSION}")
 TAR_MEMBER = re.compile(rf"(?i)\.{TAR_EXTENSION}[/\\]")
-# The counters of `split` and of 7-Zip, as in `videos-00`, `videos.zip.001` and `videos_partaa`
+# The numbering that `split` and 7-Zip give to an archive's parts: `videos-00`, `videos.zip.001`, `videos_partaa`.
 PART_NAME = re.compile(r"[._-](?:part)?(\d+|[a-z]{2,3})$")
 FIRST_COUNTER = r"(?:part)?(?:0*[01]|aaa?)(?=[/\\]|$)"
-FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")  # also matches without a separator; users must join such parts
-# Both alternatives start with the same character class, which makes the search faster.
+# Also matches `videos00`, which has no separator. Such parts cannot be read until the user joins them.
+FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")
+# Matches an archive's suffix or the number of its first part. The shared leading character class speeds up the search.
 ARCHIVE_END = re.compile(rf"[._-](?:(?<=\.){ARCHIVE_EXTENSION}|{FIRST_COUNTER})")
 
 HEADER_BYTES = 512
@@ -66,7 +67,7 @@ def has_archive_suffix(path: str) -> bool:
 def split_member_path(location: str) -> MemberPath | None:
     """Split a path into an archive and a member's name, or return None if it does not lead into an archive.
 
-    The archive need not exist. A path in which no name looks like an archive costs no system call.
+    The archive need not exist. The file system is only accessed if some part of the path looks like an archive's name.
     """
     if not ARCHIVE_END.search(location):
         return None
@@ -115,13 +116,16 @@ def normalize_member_name(name: str) -> str:
 
 
 def get_holding_file(location: str) -> str:
-    """Return the archive of a member, and any other path unchanged."""
+    """Return the archive that contains a path, such as `a.tar` for `a.tar/b.mp4`. Other paths are returned as is."""
     member = split_member_path(location)
     return location if member is None else member.archive
 
 
 def list_unpacked_paths(path: str) -> list[str]:
-    """Return a path and, for `data/train.zip/a.mp4`, where unpacking puts it: `data/a.mp4` or `data/train/a.mp4`."""
+    """Return `path`, followed by the paths that it might have after its archive is unpacked.
+
+    For `data/train.zip/a.mp4`, these are `data/a.mp4` and `data/train/a.mp4`.
+    """
     match = ARCHIVE_SUFFIX.search(path)
     if match is None or match.end() == len(path):
         return [path]
@@ -167,11 +171,12 @@ def _may_be_archive(path: str) -> bool:
         return False
 
 
-@lru_cache(MAX_KEPT_PATHS)  # without it, each video in a folder such as `day_01` would cost another `stat`
+@lru_cache(MAX_KEPT_PATHS)  # without the cache, each video in a folder such as `day_01` would cost another `stat`
 def _starts_archive(path: str) -> bool:
     """Return whether a path that ends with a counter, such as `videos.00`, is the first part of a split archive."""
     if not stat.S_ISREG(os.stat(path).st_mode):  # noqa: PTH116
         return False
+    # `videos.01` is not the first part if `videos.00` exists.
     if path.endswith("1") and Path(f"{path[:-1]}0").exists():
         return False
     with Path(path).open("rb", buffering=0) as file:
@@ -180,23 +185,23 @@ def _starts_archive(path: str) -> bool:
 
 
 def list_parts(archive: str) -> list[str]:
-    """Return the files of a local archive, up to the first one that is missing."""
+    """Return the consecutive parts of a split archive (`a.00`, `a.01`, …), or `[archive]` if it is not split."""
     match = None if has_archive_suffix(archive) else PART_NAME.search(archive)
     if match is None:
         return [archive]
-    first = match[1]
+    first_counter = match[1]
     counters: Iterable[str]
-    if first.isdigit():
-        counters = (str(number).zfill(len(first)) for number in count(int(first)))
+    if first_counter.isdigit():
+        counters = (str(number).zfill(len(first_counter)) for number in count(int(first_counter)))
     else:
-        counters = map("".join, product(ascii_lowercase, repeat=len(first)))
-    paths = (archive.removesuffix(first) + counter for counter in counters)
+        counters = map("".join, product(ascii_lowercase, repeat=len(first_counter)))
+    paths = (archive.removesuffix(first_counter) + counter for counter in counters)
     return list(takewhile(os.path.lexists, paths)) or [archive]
 
 
 def list_later_parts(path: str) -> list[str]:
-    """Return the files that continue a split archive, and [] for any other path."""
-    may_be_first = path.endswith(("0", "1", "aa")) and not is_remote(path)  # spares most paths the regular expressions
+    """If `path` is the first part of a split archive, return the remaining parts. Otherwise, return an empty list."""
+    may_be_first = path.endswith(("0", "1", "aa")) and not is_remote(path)  # a cheap test before `is_archive`
     return list_parts(path)[1:] if may_be_first and is_archive(path) else []
 
 

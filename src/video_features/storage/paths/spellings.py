@@ -1,4 +1,4 @@
-"""The spelling of names on file systems that ignore letter case, such as exFAT and those of macOS and Windows."""
+"""Finds the actual spelling of paths on case-insensitive file systems, as on macOS, Windows and exFAT."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ log = logging.getLogger(__name__)
 
 
 def fold_name(name: str) -> str:
-    """Return a key that is equal for names that differ only in letter case, or in the form of their accents."""
+    """Return a key that is equal for names that differ only in letter case or Unicode normalization."""
     return name.lower() if name.isascii() else normalize("NFC", normalize("NFD", name).upper().casefold())
 
 
@@ -40,7 +40,7 @@ class StoredSpellings:
         return path == other or (fold_name(path) == fold_name(other) and self.get(path) == self.get(other))
 
     def _list_folder(self, folder: Path) -> dict[str, list[str]]:
-        """Return the names in a folder by their folded form."""
+        """Return the names in a folder, grouped by their case-insensitive key from `fold_name`."""
         if folder not in self._listings:
             names: dict[str, list[str]] = {}
             try:
