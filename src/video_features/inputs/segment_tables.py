@@ -1,6 +1,6 @@
-"""Reads segment tables from any file that `--from-list` accepts: with all columns, or by video for `segments`.
+"""Reads tables of time ranges: into a `SegmentTable` with all columns, or into a `SegmentFile` for `--segments`.
 
-Columns get the types of `pandas.read_csv`, except that names are never changed:
+Columns are typed as by `pandas.read_csv`, except that IDs and file names always keep their spelling:
 
     score    take    label    video_id
     0.10     007     walk     NA
@@ -66,7 +66,8 @@ def read_segment_table(
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         video_root: The folder or URL that contains the videos, or a pattern such as `videos/{youtube_id}.mp4`.
         allow_names: Accept the names or IDs of videos as paths, even if there are no such files.
-        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
+        precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
+            this is detected from the files' durations.
 
     Raises:
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
@@ -85,7 +86,7 @@ def _type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[di
     """Convert the cells of all rows to typed values, in place.
 
     Returns:
-        For each row, the original text of the cells that would be written back differently, such as 0.10.
+        For each row, {column: original text} for cells whose text the conversion loses, as "0.10" becomes 0.1.
     """
     spellings: list[dict[str, str]] = [{} for _ in records]
     for name in {name for record in records for name in record} - {"id"}:
@@ -101,14 +102,14 @@ def _type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[di
 
 
 def is_missing_cell(column: str, value: Any) -> bool:
-    """Return whether a cell has no value. In a column of paths or IDs, `NA` is a name."""
+    """Return whether a cell has no value. In a column of paths or IDs, `NA` counts as a real name."""
     if isinstance(value, str) and _holds_names(column):
         return not value.strip()
     return is_missing(value)
 
 
 def parse_names(names: Sequence[str]) -> list[Any]:
-    """Convert IDs or class names to numbers or booleans, unless that would change how one of them is written."""
+    """Convert IDs or class names to numbers or booleans, but only if all keep their spelling ("007" would not)."""
     values = _parse_uniform(names)
     if values is not None and all(cell_text(value) == name for value, name in zip(values, names, strict=True)):
         return values
@@ -120,7 +121,7 @@ def _holds_names(column: str) -> bool:
 
 
 def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
-    """Type a column of CSV or .xlsx, in which every cell is a string."""
+    """Convert a CSV or .xlsx column of strings to numbers or booleans if possible. `NA` and the like become None."""
     if _holds_names(name):
         return parse_names(cells)
     values = _parse_uniform(cells)
@@ -135,7 +136,7 @@ def _is_missing_marker(cell: Any) -> bool:
 
 
 def _type_mixed_column(name: str, cells: Sequence[Any]) -> list[Any]:
-    """Type a column of JSON or Parquet. Strings stay strings, except among numbers, as in `[0.5, "NA", "1e-3"]`."""
+    """Unify a JSON or Parquet column's types. Strings are parsed only if mixed with numbers: `[0.5, "1e-3"]`."""
     cells = [None if isinstance(cell, float) and is_missing(cell) else cell for cell in cells]
     types = set(map(type, cells))
     if str in types and types & {int, float, bool} and not _holds_names(name):
@@ -160,11 +161,11 @@ def _parse_uniform(cells: Sequence[Any]) -> list[Any] | None:
 
 
 def _to_text(cell: str) -> str:
-    return decode_cp1252(str(cell))  # Excel on Windows saves CSV in that encoding
+    return decode_cp1252(str(cell))  # Excel on Windows saves CSV as Windows-1252
 
 
 def _format_value(value: Any) -> str:
-    """Return the text that table writers give a value. Infinity counts as empty, because JSON cannot store it."""
+    """Return a value as it would be written to a table. Infinity becomes "", because JSON cannot store it."""
     return "" if value in (None, math.inf, -math.inf) else str(value)
 
 
@@ -172,8 +173,8 @@ class SegmentFile:
     """The time ranges in a table or label file, looked up by video.
 
     Attributes:
-        is_label_file: The file names no video, like subtitles.
-        fits_any_video: Its segments apply to whichever video is given.
+        is_label_file: Whether the file has time ranges but no video names, like a subtitle file.
+        fits_any_video: Whether a label file applies to any video, instead of only the video with the same stem.
     """
 
     def __init__(self, file: str, source_fps: float | None = None) -> None:
@@ -201,7 +202,7 @@ class SegmentFile:
         self.name = f"table {short_hash(str(sorted(video.location for video in videos)), 16)}"
 
     def check_unambiguous(self, videos: Iterable[Video]) -> None:
-        """Raise SettingsError if a row may mean several videos of a run."""
+        """Raise SettingsError if a video name in the table matches more than one of `videos`."""
         if self.is_label_file:
             return
         paths = dict.fromkeys(display_location(get_address(video.path)) for video in videos)
@@ -212,7 +213,7 @@ class SegmentFile:
                 raise SettingsError(Message("{segments}: {}", error, segments=self._file)) from None
 
     def _match(self, files: Sequence[SavedVideo]) -> dict[str, Match]:
-        """Match the table's names against these files, considering only names with the same stem.
+        """Return {video name in the table: the files that it matches}, for names that share a stem with a file.
 
         In some datasets, every file is named `video.mp4`, so the names are also narrowed down by folder if possible.
         """
@@ -230,9 +231,9 @@ class SegmentFile:
         return VideoNames(files).match_all(sorted(names))
 
     def _match_source(self, source: MediaSource) -> dict[str, Match]:
-        """Match the table's names against a video: by its given path, then by its real path, then by links to it."""
+        """Find the table's names for a video. Try its path as given, then its resolved path, then symlinks to it."""
         address = display_location(source.identity.address)
-        # Tables call a pipe by the name of its features, although messages do not.
+        # A pipe has no path, so tables refer to it by its output name.
         given_path = source.identity.name if source.location == PIPE_LOCATION else source.location
         matches = self._match([describe_file(address, given_path)])
         target = describe_file(canonical_location(address))
@@ -273,23 +274,25 @@ class SegmentFile:
         )
 
     def _get_table_segments(self, source: MediaSource) -> list[Segment]:
-        """Return the segments of the rows that name this video. A foreign name shares only the end of its path."""
+        """Return the segments of the table's rows for this video. Raises MediaError if there are none."""
         matches = self._match_source(source)
         names = [name for name, match in matches.items() if match.videos]
-        foreign = [display_location(name) for name in names if matches[name].is_foreign]
-        if len(foreign) > 1:
+        # An inexact name is in another folder, perhaps on another machine, and matches only the end of the video's
+        # path.
+        inexact_names = [display_location(name) for name in names if matches[name].is_foreign]
+        if len(inexact_names) > 1:
             raise MediaError(
                 Message(
                     "{}: {} and {} in {segments} may both be this video",
                     source.location,
-                    foreign[0],
-                    foreign[1],
+                    inexact_names[0],
+                    inexact_names[1],
                     segments=self._file,
                 ),
                 hints=["use its path, and remove the other's rows"],
             )
-        if foreign:
-            log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {foreign[0]}"))
+        if inexact_names:
+            log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {inexact_names[0]}"))
         if names:
             return [self._fit_to_clip(name, segment, source) for name in names for segment in self._segments[name]]
         raise MediaError(
@@ -310,7 +313,8 @@ class SegmentFile:
         if verdict is Verdict.CUT:
             source.warnings.add("already cut: its range passes its end and is at least as long, so it is read whole")
             return Segment()
-        if verdict is Verdict.UNCLEAR and duration is not None and segment.start < duration:  # otherwise it fails
+        # A range that starts after the end of the video needs no warning, because reading it raises an error.
+        if verdict is Verdict.UNCLEAR and duration is not None and segment.start < duration:
             source.warnings.add("its range passes its end; if the file is already cut, let the range start at 0")
         return segment
 

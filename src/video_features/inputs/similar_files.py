@@ -44,7 +44,7 @@ class FileSuggester:
 
 
 def _find_similar_file(path: Path) -> Path | None:
-    """Return the closest name in the same folder. A name with other digits is another video, not a typo."""
+    """Return the most similarly named file in the same folder. Digits must match: `a2` is not a typo of `a1`."""
     try:
         with os.scandir(path.parent) as entries:
             names = [entry.name for entry in islice(entries, MAX_ENTRIES)]
@@ -65,6 +65,6 @@ def _find_similar_file(path: Path) -> Path | None:
 
 
 def _may_replace(suffix: str, typed_suffix: str) -> bool:
-    """Reject files such as subtitles, which often share a video's stem."""
+    """Return whether to suggest a file with this suffix. It must be a media suffix, or the one the user typed."""
     media_type = mimetypes.guess_type(f"a{suffix}")[0] or ""
     return suffix.casefold() == typed_suffix.casefold() or media_type.startswith(("video/", "audio/"))

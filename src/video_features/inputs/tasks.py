@@ -1,4 +1,4 @@
-"""Turns videos into tasks: identifies each video, assigns it to a shard and gives it a unique output name."""
+"""Turns videos into tasks: looks up each file, assigns it to a `--shard`, and gives it a unique output name."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ from .scanning.archive_scan import (
 
 log = logging.getLogger(__name__)
 
-SHORT_NAME_CHARS = 30  # a name this short fits in any file system, and a shortened name keeps as many characters
+SHORT_NAME_CHARS = 30  # names up to this length fit any file system, and shortening a name keeps this prefix
 UNKNOWN_NAME_START = ""
 
 
@@ -70,10 +70,10 @@ class Task:
     Attributes:
         index: The video's position in the input list or, in a sequential archive, a unique negative number.
         name: The output name, `name` or `folder/name`. Empty if `error` is set.
-        identity: None if `error` is set.
-        change: What has happened to the video since the output folder last saw it, if it needs work.
-        former_paths: Where the video was when it got outputs under another name.
-        spare_names: The names to try, in order, if `name` turns out to be another video's.
+        identity: The file's absolute path, size and modification time. None if `error` is set.
+        change: How the video has changed since the previous run, if it has to be processed.
+        former_paths: Earlier paths of the video, under which it already has outputs.
+        spare_names: Output names to try, in order, if another video has taken `name`.
     """
 
     video: Video
@@ -84,7 +84,8 @@ class Task:
     change: Change = ""
     former_paths: tuple[str, ...] = ()
     spare_names: tuple[str, ...] = ()
-    _fingerprint: Fingerprint | None = field(default=None, repr=False)  # its digests travel to the worker
+    # A field, so that hashes which were already computed are sent to the worker along with the task.
+    _fingerprint: Fingerprint | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         is_current = self._fingerprint is not None and self._fingerprint.identity is self.identity
@@ -106,7 +107,7 @@ class Task:
         return None if self.identity is None else self.identity.packed
 
     def identify_again(self) -> Task:
-        """Return the task for the file that is at the video's path now. The file may have changed while queued."""
+        """Return the task with the file's current size and mtime. The file may have changed while it was queued."""
         if self.identity is None or self.identity.local_path is None:
             return self
         path = self.identity.local_path
@@ -155,7 +156,7 @@ class Task:
 
 
 class ArchiveTasks(NamedTuple):
-    """The tasks of a sequential archive, which one job takes whole. Iterating over them reads the archive."""
+    """The tasks of an archive without random access, which all go to one job. Iterating decompresses the archive."""
 
     location: str
     tasks: Iterator[Task]
@@ -167,7 +168,7 @@ def iter_tasks(
     choose_name: Callable[[Task], Task] | None = None,
     folders: Sequence[Location] = (),
 ) -> Iterator[Task]:
-    """Yield the tasks of `iter_task_groups` one by one."""
+    """Like `iter_task_groups`, but yield the tasks of archives individually."""
     return flatten_tasks(iter_task_groups(videos, run, choose_name, folders))
 
 
@@ -182,37 +183,39 @@ def iter_task_groups(
     choose_name: Callable[[Task], Task] | None = None,
     folders: Sequence[Location] = (),
 ) -> Iterator[Task | ArchiveTasks]:
-    """Yield a task for each video in this run's shard. `choose_name` may change a task's output name.
+    """Yield a task for each video in this run's shard, or one `ArchiveTasks` for an archive without random access.
 
-    `folders` are the run's input folders. A symlinked subfolder of an input folder is not resolved in addresses.
+    `choose_name` may change a task's output name. `folders` are the run's input folders; symlinks inside them are not
+    resolved in the saved paths.
 
-    When two videos get the same output name, the first keeps it. The second is dropped if it is the same segment of the
-    same file, and gets an error otherwise.
+    If two videos get the same output name, the first video keeps it. The second is dropped if it is the same segment of
+    the same file, and gets an error otherwise.
 
-    A streamed list may be too long to hold all names in memory, so its names are compared only with `overwrite`.
-    Otherwise the scheduler runs tasks of the same name one after another, and the second conflicts with the first's
-    outputs.
+    A lazily read list may have too many names to keep in memory, so its names are checked only with `overwrite` or
+    `recursive`. Without this check, the second video fails later, when it finds the first video's outputs.
     """
     shard, num_shards = run.part
     tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
-    by_name: dict[str, Video] | None = {} if tracks_names else None
+    videos_by_name: dict[str, Video] | None = {} if tracks_names else None
     if isinstance(videos, Sequence):
         videos = sort_by_archive(videos, lambda video: video.path)
-    name_starts = _list_name_starts(videos, run) if tracks_names else set()
+    shard_name_prefixes = _list_name_starts(videos, run) if tracks_names else set()
 
     addresses = LocalAddresses(folders)
-    member_indices = count(-1, -1)
-    name_tasks = partial(_name_tasks, choose_name=choose_name, by_name=by_name, detector=SpreadFrameDetector())
+    # Archive members have no position in the input list, so they get the unique indices -1, -2, …
+    member_indices = count(start=-1, step=-1)
+    name_tasks = partial(_name_tasks, choose_name=choose_name, by_name=videos_by_name, detector=SpreadFrameDetector())
     for archive, group in groupby(_assign_shards(videos, num_shards), key=lambda entry: entry.archive):
         if archive is None:
-            indexed = _select_videos_to_identify(group, shard, name_starts)
-            for task in name_tasks(_create_tasks(indexed, run, folders)):
+            # Some videos of other shards are named too, but not yielded, so that all shards agree on name clashes.
+            numbered_videos = _select_videos_to_identify(group, shard, shard_name_prefixes)
+            for task in name_tasks(_create_tasks(numbered_videos, run, folders)):
                 if task.index % num_shards == shard:
                     yield task
             continue
-        given = [entry.video for entry in group if entry.shard == shard]
-        if given:
-            members = expand_without_repeats(given, run.pattern)
+        archive_inputs = [entry.video for entry in group if entry.shard == shard]
+        if archive_inputs:
+            members = expand_without_repeats(archive_inputs, run.pattern)
             tasks = (_create_task(next(member_indices), member, run, folders, addresses) for member in members)
             yield ArchiveTasks(archive, name_tasks(tasks))
 
@@ -249,7 +252,10 @@ def select_shard(videos: Sequence[Video], run: RunSettings) -> Sequence[Video]:
 
 
 def _list_name_starts(videos: Iterable[Video], run: RunSettings) -> set[str]:
-    """Return how the output names in this run's shard start. For a streamed list, this is unknown."""
+    """Return the prefixes of this shard's output names, to find clashes with the videos of other shards.
+
+    Returns {UNKNOWN_NAME_START}, which may clash with anything, if there is one shard or the list is read lazily.
+    """
     _, num_shards = run.part
     if num_shards == 1 or not isinstance(videos, Sequence):
         return {UNKNOWN_NAME_START}
@@ -283,13 +289,13 @@ def _name_tasks(
         detector.check(task.packed)
         if choose_name is not None:
             task = choose_name(task)
-        first = task.video
+        name_owner = task.video
         if by_name is not None and task.error is None:
-            first = by_name.setdefault(task.name, task.video)
-        if first is not task.video:
-            if _is_duplicate(task, first):
+            name_owner = by_name.setdefault(task.name, task.video)
+        if name_owner is not task.video:
+            if _is_duplicate(task, name_owner):
                 continue
-            task = _with_name_clash(task, first, "its outputs would have the same names as those")
+            task = _with_name_clash(task, name_owner, "its outputs would have the same names as those")
         elif by_name and task.name:
             clashing = [by_name[name] for name in get_colliding_names(task.name) if name in by_name]
             if clashing:
@@ -298,7 +304,10 @@ def _name_tasks(
 
 
 def _get_name_start(video: Video) -> str:
-    """Return the common prefix of the names that a video may get or collide with, or `UNKNOWN_NAME_START`."""
+    """Return a prefix of a video's output name, without accessing the file. Only equal prefixes can clash.
+
+    Returns `UNKNOWN_NAME_START` if the path does not reveal a prefix.
+    """
     path = unquote(video.shown) if ":" in video.path else video.path
     name = video.named(get_stem(os.path.basename(path)))  # noqa: PTH119  # a Path is slower
     return name.partition(".")[0].partition("?")[0].partition("_end")[0][:SHORT_NAME_CHARS].casefold()
@@ -307,7 +316,7 @@ def _get_name_start(video: Video) -> str:
 def _create_tasks(
     indexed: Iterator[tuple[int, Video]], run: RunSettings, folders: Sequence[Location]
 ) -> Iterator[Task]:
-    """Identify the videos, concurrently if the list starts with a URL."""
+    """Create a task for each (index, video). If the first video is a URL, the files are looked up concurrently."""
     first = next(indexed, None)
     if first is not None:
         concurrency = get_concurrency(first[1].path)
@@ -347,9 +356,10 @@ def get_output_name(video: Video, identity: Identity, input_root: Location | Non
 
 
 def list_member_names(video: Video, identity: Identity) -> list[str]:
-    """Return the output names to try for `shard.tar/clips/a.mp4`: as if unpacked in place, and then in a folder.
+    """Return the possible output names of a video in an archive, in order of preference.
 
-    These are `clips/a` and `shard/clips/a`. The key of a WebDataset sample comes before them.
+    For `shard.tar/clips/a.mp4`, they are `clips/a`, `shard/clips/a` and `shard/clips/a-HASH`. A WebDataset member such
+    as `a.left.mp4` first tries its sample key, `a`.
     """
     member = identity.resolved
     assert isinstance(member, ArchiveMember)
@@ -366,7 +376,7 @@ def list_member_names(video: Video, identity: Identity) -> list[str]:
 def _is_duplicate(task: Task, other: Video) -> bool:
     """Return True if both videos are the same segment of the same file, possibly reached through different paths.
 
-    URLs with different queries count as different: they may be one video signed twice, but also two (`watch?v=1`).
+    URLs that differ in their query count as different videos, because the query may select the video (`watch?v=1`).
     """
     assert task.identity is not None
     path, *segment = task.video.key()

@@ -1,7 +1,7 @@
 """Lists the inputs in archives.
 
-Listing a sequential archive means decompressing it. So such an archive stays one entry in a run's list of inputs, and
-the job that claims the archive lists its members while extracting them.
+A "sequential" archive, such as a .tar.gz, can only be listed by decompressing all of it. It therefore stays a single
+entry in a run's inputs, and the job that takes it discovers its videos while extracting their features.
 """
 
 from __future__ import annotations
@@ -44,7 +44,10 @@ LAST_NUMBER = re.compile(r"\d+\D*$")
 
 
 class ScannedArchive(Video):
-    """An archive that a scan has found. It may lack videos, whereas an archive that the user names then fails."""
+    """An archive that was found by scanning a folder.
+
+    If it has no videos, it is skipped. An archive that the user passed explicitly fails in that case.
+    """
 
 
 def _open(path: str) -> tuple[Archive, MemberPath] | None:
@@ -53,19 +56,22 @@ def _open(path: str) -> tuple[Archive, MemberPath] | None:
         return None
     try:
         return open_archive(member_path.archive), member_path
-    except (OSError, ValueError, MediaError) as error:  # identifying the video reports it
+    except (OSError, ValueError, MediaError) as error:  # the error is reported later, when the video is opened
         log.debug("%s is not read as an archive: %s", display_location(member_path.archive), error)
         return None
 
 
 def find_sequential_archive(path: str) -> Archive | None:
-    """Return the sequential archive that a path names, or leads into."""
+    """Return the archive that `path` names or points into, if it has no random access (as in a .tar.gz)."""
     opened = _open(path)
     return opened[0] if opened is not None and opened[0].is_sequential else None
 
 
 def is_whole_archive(video: Video) -> bool:
-    """Whether an input means all videos of an archive. With an ID or a time range, it is one video of frames."""
+    """Return whether an input stands for all videos in an archive.
+
+    An archive that comes with an ID or a time range is instead read as one video, whose frames are its images.
+    """
     member_path = split_member_path(video.path)
     return member_path is not None and not member_path.name and video.id is None and not video.is_part
 
@@ -85,6 +91,8 @@ def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
         return _expand_folder(video.path, member_path.name, pattern) or [video]
     if find_sequential_archive(video.path) is None:
         return expand_archive(video, pattern)
+    # A sequential archive is expanded later, while it is read. Parquet files without media that a scan found are
+    # dropped.
     return [] if isinstance(video, ScannedArchive) and is_plain_table(video.path) else [video]
 
 
@@ -106,10 +114,11 @@ def _expand_folder(path: str, name: str, pattern: str | None) -> list[Video]:
             selector = None if pattern is None else Glob(pattern, recursive=True)
             scan = _MemberScan(archive, location, selector, name)
         videos = list(map(Video, scan.iter_paths()))
-    except (OSError, MediaError):  # identifying the video reports it
+    except (OSError, MediaError):  # the error is reported later, when the video is opened
         return []
     if videos and archive.damage:
-        videos.append(Video(location))  # fails with a description of the damage
+        # Add the archive itself as an input. Opening it fails, which reports the damage to the user.
+        videos.append(Video(location))
     return videos
 
 
@@ -127,7 +136,7 @@ def list_archive_files(path: str) -> dict[str, Member]:
 
 
 def expand_listed(videos: Iterable[Video], pattern: str | None) -> list[Video]:
-    """Expand the sequential archives whose listings are already known. Nothing is decompressed."""
+    """Replace each compressed archive with its videos if its listing is cached. Nothing is decompressed."""
     expanded: list[Video] = []
     for video in videos:
         if is_whole_archive(video) and find_sequential_archive(video.path) and not is_unlisted(video):
@@ -138,7 +147,10 @@ def expand_listed(videos: Iterable[Video], pattern: str | None) -> list[Video]:
 
 
 def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = True) -> Iterator[Video]:
-    """Yield the videos of an archive. A damaged archive is then yielded too, so that its task reports the error."""
+    """Yield the videos in an archive. An input that is not an archive is passed through.
+
+    If the archive is damaged, the archive itself is yielded last. Opening that input fails, which reports the damage.
+    """
     opened = _open(video.path) if is_whole_archive(video) else None
     if opened is None:
         yield Video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
@@ -157,28 +169,29 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
         yield Video(location)
         return
     may_be_empty = isinstance(video, ScannedArchive)
-    fails = bool(archive.damage) or not (has_videos or may_be_empty)
+    must_report_failure = bool(archive.damage) or not (has_videos or may_be_empty)
     if warns and not has_videos:
         if selector is not None:
             log.warning(Message("{}: no member matches {pattern}", displayed, pattern=pattern))
-        elif not fails and not scan.has_nested_archives:
+        elif not must_report_failure and not scan.has_nested_archives:
             log.warning("%s: skipped, because the archive has no videos", displayed)
-    if fails:
+    if must_report_failure:
         yield Video(location)
 
 
 def _get_member_selector(pattern: str | None, archive: Archive) -> Glob | None:
-    """Return the pattern for the members, or None if it is meant for the archive itself."""
+    """Return `--pattern` as a glob for an archive's members, or None if it selects archives, like `*.tar`."""
     if pattern is None or has_archive_suffix(pattern):
         return None
     selector = Glob(pattern, recursive=True)
     if not selector.matches(PurePosixPath(Path(display_location(archive.file.location)).as_posix())):
         return selector
+    # The pattern matches the archive's own path. A folder pattern such as `*/` then selects its folders of frames.
     return Glob("**/") if selector.is_for_folders and any(archive.frame_folders) else None
 
 
 def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iterator[Video]:
-    """Expand the archives among some videos. A member that is also given by itself is yielded once."""
+    """Replace archives with their videos, without repeating a video that was also passed on its own."""
     seen = set()
     for video in videos:
         for member in expand_archive(video, pattern):
@@ -203,7 +216,7 @@ def get_member_location(archive: str, member: Member) -> str:
 
 
 class _MemberScan:
-    """One scan of an archive, or of a folder in it. Its paths are relative to that folder."""
+    """Finds the inputs in an archive, or in one folder of an archive. Members are keyed relative to that folder."""
 
     def __init__(self, archive: Archive, location: str, selector: Glob | None, folder: str = "") -> None:
         self._archive = archive
@@ -213,7 +226,9 @@ class _MemberScan:
         self._skipped = SkippedEntries(() if selector is None else selector.parts)
         self._is_skipped_folder = cache(self._skipped.add_folder_if_skipped)
         self._unreadable: list[Member] = []
-        self._optional: list[Member] = []  # earlier versions of members, and further columns of a Parquet file
+        # Members that are read only on request: overwritten versions of a file, and extra video columns of a Parquet
+        # file.
+        self._optional: list[Member] = []
         self.has_nested_archives = False
         if archive.has_rows:
             self._rules = PARQUET_ROWS
@@ -227,11 +242,11 @@ class _MemberScan:
 
         During the first pass over a sequential archive, most videos are yielded as soon as they are reached.
         """
-        streamed = set[str]()
+        already_yielded = set[str]()
         if self._archive.is_sequential and not self._archive.load_cached_listing():
-            for certain in filter(self._is_certain, self._archive.iter_members()):
-                streamed.add(certain.name)
-                yield get_member_location(self._location, certain)
+            for member in filter(self._is_certain, self._archive.iter_members()):
+                already_yielded.add(member.name)
+                yield get_member_location(self._location, member)
 
         members = self.list_files()
         listing = self._build_listing(members)
@@ -239,7 +254,7 @@ class _MemberScan:
         for path in select_inputs(listing, self._rules, warns=warns):
             if path not in listing.files:  # a folder of frames
                 yield join_member_path(self._location, "/".join((self._prefix / path).parts))
-            elif members[path].name not in streamed:
+            elif members[path].name not in already_yielded:
                 yield get_member_location(self._location, members[path])
             elif members[path].replaces:
                 self._warn_about_late_version(members[path])
@@ -259,7 +274,7 @@ class _MemberScan:
         return [PurePosixPath(name).relative_to(self._prefix) for name in names]
 
     def list_files(self) -> dict[PurePosixPath, Member]:
-        """Return the readable members that are not skipped by their names."""
+        """Return the readable members by relative path, without the members that `skip_rules` excludes."""
         files = {}
         names_by_folder = defaultdict[str, list[str]](list)
         for member in self._archive.list_members():
@@ -285,11 +300,13 @@ class _MemberScan:
             return False
         if self._is_skipped_folder(path.parent):
             return True
-        if not self._matches(path):  # not worth a warning
+        # The pattern excludes this file anyway, so do not record it for the warning about skipped files.
+        if not self._matches(path):
             return is_system_file(path.name)
         return self._skipped.add_if_skipped(path, is_folder=False)
 
     def _asks_for_column(self, path: PurePosixPath) -> bool:
+        """Return whether the user's path or pattern names the Parquet column that this member comes from."""
         is_named = bool(self._prefix) or (self._selector is not None and path.parts[0] in self._selector.parts)
         return self._archive.has_rows and is_named
 
@@ -297,7 +314,7 @@ class _MemberScan:
         return self._selector is None or (not self._selector.is_for_folders and self._selector.matches(path))
 
     def _is_candidate(self, path: PurePosixPath, member: Member) -> bool:
-        """Return whether a member matches the pattern. An image in a Parquet row is only a frame of an episode."""
+        """Return whether a member matches the pattern. Images in Parquet rows are frames, never inputs of their own."""
         is_frame = self._archive.has_rows and member.kind == "image"
         return not is_frame and self._matches(path)
 
@@ -310,8 +327,10 @@ class _MemberScan:
 
     def _warn_about_unreadable_members(self) -> None:
         displayed = escape_unprintable(display_location(self._location))
-        # Without a suffix, a link may lead to a folder.
-        unreadable = [one for one in self._unreadable if one.kind != "other" or not PurePosixPath(one.name).suffix]
+        # Report only members that may hold videos. That includes names without a suffix, which may be links to folders.
+        unreadable = [
+            member for member in self._unreadable if member.kind != "other" or not PurePosixPath(member.name).suffix
+        ]
         if unreadable:
             count, example = pluralize(len(unreadable), "member"), escape_unprintable(unreadable[0].name)
             text = f"{displayed}: skipped {count}, such as {example}, {unreadable[0].problem}"
@@ -362,11 +381,11 @@ def _match_frame_folders(archive: Archive, folders: list[str], selector: Glob | 
 def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequence[T]:
     """Reorder the items so that each sequential archive can be read in one pass.
 
-    An archive's members move to the position of its first listed member, and are sorted as they are stored.
-    Returns `items` itself if nothing has to move.
+    The members of an archive are grouped where its first member appears in `items`, in their order within the archive.
+    Returns `items` itself if the order does not change.
     """
     first_indices: dict[object, int] = {}
-    keys: dict[int, tuple[int, int]] = {}
+    keys: dict[int, tuple[int, int]] = {}  # {item's index: (index of its archive's first item, position in archive)}
     find_archive = cache(find_sequential_archive)  # for a URL, each call is a request
     for index, item in enumerate(items):
         member = split_member_path(get_path(item))
@@ -386,24 +405,26 @@ def _get_position(archive: Archive, name: str) -> int:
         return -1  # the archive itself precedes its members
     try:
         return min(member.position for member in archive.find_video(name, name).members)
-    except (OSError, MediaError):  # identifying the video reports it
+    except (OSError, MediaError):  # the error is reported later, when the video is opened
         return 0
 
 
 class SpreadFrameDetector:
-    """Warns once if the frames of one folder are spread over several archives, which unpacking would join."""
+    """Warns once if a folder of frames is split across several archives, since each part is read as its own video."""
 
     def __init__(self) -> None:
-        self._first_frames: dict[tuple[str, str, str], tuple[str, str]] = {}  # by series: an archive and a member
+        # {(archives' folder, video name, frame name without its number): (first archive seen, its first frame)}.
+        self._first_frames: dict[tuple[str, str, str], tuple[str, str]] = {}
         self._has_warned = False
 
     def check(self, video: PackedVideo | None) -> None:
         if video is None or not video.is_frames or not video.name or self._has_warned:
             return
-        location, first = display_location(video.archive.location), video.members[0].name
-        series = os.path.dirname(location), video.name, LAST_NUMBER.sub("", first)  # noqa: PTH120  # works for URLs
-        other, other_first = self._first_frames.setdefault(series, (location, first))
-        if other != location and other_first != first:  # frames with the same name belong to different videos
+        location, first_frame = display_location(video.archive.location), video.members[0].name
+        series = os.path.dirname(location), video.name, LAST_NUMBER.sub("", first_frame)  # noqa: PTH120  # works for URLs
+        other_location, other_first_frame = self._first_frames.setdefault(series, (location, first_frame))
+        # If both archives start with the same frame name, they hold two different videos.
+        if other_location != location and other_first_frame != first_frame:
             self._has_warned = True
-            text = f"{other} and {location} have different frames of {video.name}, and each is read as a video"
+            text = f"{other_location} and {location} have different frames of {video.name}, and each is read as a video"
             log.warning(to_message(escape_unprintable(text), hints=["if they are one, unpack them into one folder"]))

@@ -70,7 +70,7 @@ def expand_path(
     """
     is_glob = any(sign in str(path) for sign in "*?")  # not `[`: `Scene [2].mp4` is a file name
     if pattern is None and not is_glob and path.suffix.lower() in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
-        return None  # without a stat call, because there may be millions of paths
+        return None  # assume a file without calling `stat`, because there may be millions of paths
     if path.is_dir():
         if pattern is not None:
             return _scan_with_pattern(path, pattern, output_path, recursive=recursive)
@@ -83,8 +83,11 @@ def expand_path(
 
 
 def _scan_flat_folder(folder: Path, output_path: Location | None) -> Sequence[Path | str] | None:
-    """Return the inputs directly in a folder, or None if the folder may itself be one video."""
-    videos = _list_tidy_folder(folder)
+    """Return the inputs in a folder, without recursion, and warn about subfolders that this leaves out.
+
+    Returns None if the caller should open the folder as one video, for example because it contains frames.
+    """
+    videos = _list_if_only_videos(folder)  # fast path
     if videos:
         _warn_skipped_subfolders(folder, VIDEO_AND_GIF_SUFFIXES, output_path)
         _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
@@ -95,19 +98,22 @@ def _scan_flat_folder(folder: Path, output_path: Location | None) -> Sequence[Pa
     if listing is None or not inputs:
         _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
         return None
-    if inputs[0] in listing.files:  # the inputs are files, so no subfolder is read
+    # All inputs are of one kind: videos, audio files, archives, or subfolders of frames.
+    inputs_are_files = inputs[0] in listing.files
+    if inputs_are_files:
         suffixes = VIDEO_AND_GIF_SUFFIXES
-        if listing.files[inputs[0]] == "audio":
+        if listing.files[inputs[0]] == "audio":  # audio in subfolders is then worth a warning too
             suffixes += AUDIO_SUFFIXES
         _warn_skipped_subfolders(folder, suffixes, output_path)
         _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
     return _without_outputs(folder, inputs, output_path)
 
 
-def _list_tidy_folder(folder: Path) -> list[str]:
-    """Return a folder's videos if it has only ordinary videos and notes, and otherwise [].
+def _list_if_only_videos(folder: Path) -> list[str]:
+    """Return a folder's videos if all of its files are plainly named videos, or irrelevant files such as notes.
 
-    In such a folder, `select_inputs` would take every video and report nothing. Skipping it saves a `Path` per video.
+    Otherwise, return an empty list. This is a shortcut for `select_inputs`, which would give the same result, but needs
+    a slow `Path` object for each video.
     """
     names = []
     try:
@@ -119,14 +125,17 @@ def _list_tidy_folder(folder: Path) -> list[str]:
                     names.append(entry.name)
                 elif not entry.name.lower().endswith(IGNORED_SUFFIXES) and not is_system_file(entry.name):
                     return []
-    except OSError:  # the full scan takes what it can list
+    except OSError:  # fall back to the full scan, which tolerates errors
         return []
     prefix = str(folder / "x").removesuffix("x")  # "videos/", or "" for the working directory
     return [prefix + name for name in sorted(names, key=os.path.normcase)]
 
 
 def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Path] | None:
-    """List a folder without its subfolders' files. Returns None as soon as a still image or a playlist is found."""
+    """List and classify the files directly in a folder.
+
+    Returns None as soon as a still image or a playlist is found, because the folder is then read as one video.
+    """
     kinds: dict[Path, FileKind] = {}
     subfolders: list[Path] = []
     names: list[str] = []
@@ -144,7 +153,8 @@ def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Pat
             elif _is_multiframe_image(path):
                 kinds[path] = "video"
             elif path.suffix.lower() in SINGLE_VIDEO_SUFFIXES:
-                # There may be many thousands of frames. The image may also be the teaser of a dataset of archives.
+                # Stop listing, as there may be thousands of frames. But the image could also be the cover of a dataset
+                # of archives, so look a little further and warn about any archives.
                 next_files = [folder / other.name for other in islice(entries, MAX_SCANNED_ENTRIES)]
                 warn_skipped_containers(folder, filter(may_hold_videos, [*kinds, *next_files]))
                 return None
@@ -156,7 +166,7 @@ def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Pat
 
 
 def _classify_by_suffix(path: Path) -> FileKind:
-    """Classify a file by its suffix. It is opened only if text files use the same suffix, such as `.ts`."""
+    """Classify a file by its suffix. Only for an ambiguous suffix, such as `.ts` (TypeScript), is the file opened."""
     suffix = path.suffix.lower()
     if suffix in SHARED_SUFFIXES and classify_path(path) == "text":
         return "text"
@@ -244,7 +254,7 @@ def _contains_frames(folder: Path) -> bool:
 
 
 def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Location | None) -> list[Path]:
-    """Return the subfolders that contain frames, unless there are videos: then the images may be thumbnails."""
+    """Return the subfolders that contain frames. If any subfolder has videos, assume thumbnails and return none."""
     sample = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
     if any(path.suffix.lower() in VIDEO_SUFFIXES and not is_output(path) for path in sample):
         return []
@@ -265,7 +275,7 @@ def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
 
 
 def _first_subfolders(folder: Path) -> list[Path]:
-    """Return the subfolders among the first entries of a folder, which may have millions."""
+    """Return a sample of a folder's subfolders. Only `MAX_SCANNED_ENTRIES` are read, as there may be millions."""
     with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         return sorted(folder / entry.name for entry in islice(entries, MAX_SCANNED_ENTRIES) if entry.is_dir())
     return []
@@ -311,17 +321,17 @@ def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location 
     if absolute_path(folder).is_relative_to(outputs):  # the user asked for files in output_path
         return files
     is_in_outputs = cache(lambda parent: absolute_path(parent).is_relative_to(outputs))
-    others = [path for path in files if not is_in_outputs(os.path.dirname(path))]  # noqa: PTH120  # a Path is slower
-    count = len(files) - len(others)
-    if count:
+    outside_outputs = [path for path in files if not is_in_outputs(os.path.dirname(path))]  # noqa: PTH120  # a Path is slower
+    num_skipped = len(files) - len(outside_outputs)
+    if num_skipped:
         text = Message(
             "{}: skipped {} in {output_path}",
             folder,
-            pluralize(count, "file"),
+            pluralize(num_skipped, "file"),
             output_path=output_path,
             hints=["to read its files, give that folder itself"],
         )
-        if not others:
+        if not outside_outputs:
             raise SettingsError(text)
         log.warning("%s", text)
-    return others
+    return outside_outputs

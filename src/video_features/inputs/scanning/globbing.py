@@ -1,4 +1,4 @@
-"""Matches glob patterns, walks the folders that a pattern leads into, and checks which paths such a walk covers."""
+"""Matches glob patterns, walks folders to find their matches, and checks whether a walk would reach a given path."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Positions = frozenset[int]  # the indices of a pattern's parts that the next nam
 
 
 class Glob:
-    """A pattern as in `Path.glob`, which is matched name by name. Its suffix matches in any case: cameras write A.MP4.
+    """Like `Path.glob`, but matched one path component at a time. `*.mp4` also matches a camera's `A.MP4`.
 
     The state of a match is a set of positions in the pattern, because `**` can match any number of folders:
 
@@ -56,10 +56,10 @@ class Glob:
         self.prefix = tuple(takewhile(lambda part: not glob.has_magic(part), self.parts[:-1]))
         self.is_for_folders = text.endswith("/") or parts[-1] == ANY_DEPTH
         self._globs = (*self.parts[:-1], re.sub(r"(?<=\.)[A-Za-z0-9]+$", _ignore_case, parts[-1]))
-        self.start = self._with_empty_matches({len(self.prefix)})  # in the folder `prefix`
+        self.start = self._with_empty_matches({len(self.prefix)})  # the positions once `prefix` has been matched
 
     def advance(self, positions: Positions, name: str, *, is_folder: bool) -> Positions:
-        """Match one more name of a path, and return the new positions. An empty set means that the match failed."""
+        """Match the next path component, and return the pattern positions reached. An empty set means no match."""
         after = set()
         for position in positions - {len(self.parts)}:
             part = self._globs[position]
@@ -83,7 +83,7 @@ class Glob:
         return self.is_complete(positions)
 
     def _with_empty_matches(self, positions: set[int]) -> Positions:
-        """Add the position after each reached `**`, which may also match no folder at all."""
+        """For each position at a `**`, also add the next position, because `**` may match zero folders."""
         for position, part in enumerate(self.parts):
             if part == ANY_DEPTH and position in positions:
                 positions.add(position + 1)
@@ -104,7 +104,7 @@ def _ignore_case(suffix: re.Match[str]) -> str:
 
 
 class FolderWalk:
-    """Lists what a glob matches below a folder, except for the names that are skipped. Unreadable folders are warnings.
+    """Finds a glob's matches below a folder, applying `skip_rules`. Unreadable folders are skipped with a warning.
 
     Symlinks to folders are followed. With `**` in the pattern, each link target is visited only once.
 
@@ -194,7 +194,7 @@ class FolderWalk:
             log.warning("%s: skipped, because it cannot be listed (%s)", escape_unprintable(str(folder)), cause)
 
     def _follow_link(self, link: Path) -> bool:
-        """Return False for a link to a folder that the walk reaches in another way."""
+        """Return whether to follow a symlink to a folder. It is not followed if that would visit a folder twice."""
         if ANY_DEPTH not in self._pattern.parts:
             return True
         target = Path(os.path.realpath(link))
@@ -203,6 +203,7 @@ class FolderWalk:
         self._linked.add(target)
         if not target.is_relative_to(self._real_start):
             return True
+        # The walk also reaches the target directly, unless a folder on the way to it is skipped.
         return any(find_rule(name, is_folder=True) for name in target.relative_to(self._real_start).parts)
 
 
@@ -227,7 +228,7 @@ class ScanCoverage(NamedTuple):
 
     Attributes:
         is_selected: Whether the path fits the pattern and the depth of the scan, and is not skipped by name.
-        unreadable: The folder on the way to a selected path that cannot be listed now, or the broken link, if any.
+        unreadable: An unreadable folder or a broken symlink that keeps the scan from reaching the path, if any.
     """
 
     is_selected: bool
@@ -240,7 +241,7 @@ class ScanCoverage(NamedTuple):
 
 
 def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recursive: bool) -> ScanCoverage:
-    """Return whether a scan of an input folder covers the path `name` below it, which need not exist."""
+    """Return whether scanning `folder` would find a video at the relative path `name`, if the video existed."""
     selector = Glob(pattern, recursive=recursive)
     if not selector.matches(name) or find_path_rule(name, selector.parts):
         return ScanCoverage(is_selected=False)

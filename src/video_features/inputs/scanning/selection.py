@@ -1,7 +1,7 @@
 """Selects the inputs among the files that a scan has listed, and reports the files that it leaves out.
 
-Folders, archives and object storage all call `select_inputs`. The ways in which they differ are the `SelectionRules`
-below, which docs/edge-cases.md shows as a table. Changing a rule changes which videos users' existing commands extract.
+Folders, archives and object storage all use `select_inputs`, each with its own `SelectionRules`. The rules are also
+listed in docs/edge-cases.md. Changing a rule changes which videos users' existing commands extract.
 """
 
 from __future__ import annotations
@@ -80,10 +80,10 @@ class SelectionRules:
     """How one kind of scan selects its inputs.
 
     Attributes:
-        priority: The inputs are the first of these groups that is not empty.
+        priority: The kinds of entries to try, in order. Only the first kind that is present is selected.
         previews: Which videos are skipped as previews of other files.
-        by_suffix: Whether videos were recognized by suffix, and not by content. Any other file may then be a video, so
-            it can be a proxy or the original of a proxy, and a warning names it if it is left out.
+        by_suffix: Whether files were classified by suffix instead of content. A file with an unknown suffix may then
+            be a video, so it takes part in the search for proxies, and is named in a warning if it is left out.
         root_may_be_video: Whether the listed folder is itself read as a video of frames if it has no inputs.
         applies_skip_rules: Whether text files, proxies and unfinished downloads are skipped.
     """
@@ -105,7 +105,7 @@ FOLDER_TREE = SelectionRules(("videos", "audio", "containers"))
 ARCHIVE = SelectionRules(("videos", "audio", "frame folders"), previews="GIFs beside other media")
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
 BUCKET = SelectionRules(("videos", "containers"), previews="all GIFs", by_suffix=True)
-# A pattern selects files of any kind. In a local folder, `*` may also match frame folders and the notes beside them.
+# A pattern selects files of any kind. But if `*` matches folders of frames and a README, only the folders are taken.
 PATTERN = SelectionRules(("all files", "frame folders"), by_suffix=True)
 FOLDER_PATTERN = SelectionRules(("all files if any is media", "frame folders", "all files"), by_suffix=True)
 
@@ -113,7 +113,7 @@ FOLDER_PATTERN = SelectionRules(("all files if any is media", "frame folders", "
 def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True) -> Iterator[PathT]:
     """Yield the inputs among the listed entries, and then warn about other entries that may hold video or audio.
 
-    The warnings come last, so that a run that first peeks at one video of an archive does not log them twice.
+    Warnings are logged only when the iterator is exhausted, so peeking at the first input logs nothing.
     """
     files = _list_candidates(listing, rules)
     inputs: list[PathT] = []
@@ -132,7 +132,7 @@ def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool
 def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> bool:
     """Return whether a file can be extracted before the rest of its archive has been listed.
 
-    A file has to wait if a later file could reveal that it is a proxy, a preview or an intermediate of a download.
+    A file has to wait if a later file could show that it is a low-resolution copy or a download's temporary file.
     """
     if not rules.applies_skip_rules:
         return True
@@ -144,7 +144,7 @@ def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> b
 
 
 def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[PathT, FileKind]:
-    """Return the files that the skip rules leave, with their kinds. Previews no longer count as videos."""
+    """Return {file: kind} for the files that are not skipped. Previews, such as GIFs, get the kind "other"."""
     files = dict(listing.files)
     if not rules.applies_skip_rules:
         return files
@@ -160,7 +160,7 @@ def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[Pat
     previews = _find_previews(files, rules.previews)
     for path in previews:
         files[path] = "other"
-    if not rules.by_suffix:  # a scan by suffix reports previews together with the files of unknown kinds
+    if not rules.by_suffix:  # with `by_suffix`, `_report_unselected` reports the previews
         listing.skipped.add(PREVIEWS, previews)
     return files
 
@@ -201,7 +201,9 @@ def _find_previews(files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[P
 
 
 def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
-    """Return the animations in a folder of audio files, or else the copies of videos in rarer formats.
+    """Return the videos that only illustrate or duplicate other files.
+
+    In a folder of audio files, these are animated images (cover art). Elsewhere, they are copies in rare formats.
 
     A copy such as `a.gif` or `a.vob` beside `a.mp4` would get the same output name as the original.
     """
@@ -255,7 +257,7 @@ def _report_unselected(
 
 
 def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
-    """Return the unselected folders that have a numbered series of images, and the images in other folders.
+    """Split skipped images into (folders that hold a numbered series of frames, all remaining images).
 
     An image that is named after an input is a thumbnail, and is ignored.
     """
@@ -273,7 +275,7 @@ def _get_sample_key(path: PurePath) -> str:
 
 
 def _list_possible_clips(images: Iterable[PathT], rules: SelectionRules) -> list[PathT]:
-    """Return the images that may have several frames, because the scan has not opened them."""
+    """Return the images whose format can hold several frames, such as TIFF, and which the scan has not inspected."""
     suffixes = set(TIFF_SUFFIXES)
     if rules.by_suffix:
         suffixes.update(ANIMATION_SUFFIXES)
@@ -281,7 +283,7 @@ def _list_possible_clips(images: Iterable[PathT], rules: SelectionRules) -> list
 
 
 def _split_off_archives(files: Iterable[PathT]) -> tuple[list[PathT], list[PathT]]:
-    """Return the local files that are archives by their content, and the remaining files."""
+    """Split files into (archives, other files) by their content. Only local files are inspected."""
     archives: list[PathT] = []
     others: list[PathT] = []
     for path in files:
@@ -330,7 +332,8 @@ def _suggest_reading_frames(root: Location, frame_folders: Collection[PurePath])
     if member is None and is_remote(str(root)):
         return "to read folders of frames, download them or pack them into an archive"
     is_whole_archive = member is not None and not member.name
-    if is_whole_archive and set(frame_folders) == {PurePosixPath()}:  # no path names only the top-level frames
+    # The frames are at the top level of the archive, where no pattern can select them without the other members.
+    if is_whole_archive and set(frame_folders) == {PurePosixPath()}:
         return suggest_unpacking(_display(root))
     return Hint("{pattern} reads folders of frames", pattern="**/")
 
@@ -369,6 +372,7 @@ def _describe(paths: Collection[PurePath], noun: str) -> str:
 
 
 def _get_pattern(archive_name: str) -> str:
+    """Return a glob for archives like this one: `*.tar.gz` for `a.tar.gz`, or `*.001` for `a.zip.001`."""
     part = PART_NAME.search(archive_name)
     return "*" + (part[0] if part else archive_name.removeprefix(strip_archive_suffix(archive_name)))
 
@@ -392,7 +396,9 @@ def is_plain_table(location: str) -> bool:
         return False
     try:
         return not open_archive(location).may_have_videos()
-    except (OSError, MediaError):  # perhaps for lack of pyarrow; video2dataset writes a table beside each shard
+    except (OSError, MediaError):
+        # The file cannot be read, perhaps because pyarrow is missing. If there is a tar of the same name, assume that
+        # this is its metadata table, as video2dataset writes it.
         return source_exists(location.removesuffix(".parquet") + ".tar")
 
 
@@ -401,7 +407,7 @@ def classify_path(path: Path) -> FileKind:
 
 
 def may_hold_videos(path: Path) -> bool:
-    """Return True for an archive of any format. No image is opened."""
+    """Return whether a file is an archive of any format. Image files are ruled out without opening them."""
     return path.suffix.lower() not in ANIMATION_SUFFIXES and classify_path(path) == "archive"
 
 
@@ -428,7 +434,7 @@ def _is_readable_archive(path: PurePath) -> bool:
 
 
 def is_output(path: PurePath) -> bool:
-    """Return True for arrays, sidecar files, run logs, and flow previews that have a sidecar."""
+    """Return whether a file looks like an output of this package: an array, metadata, a run log or a flow preview."""
     if isinstance(path, Path) and path.name.endswith(FLOW_PREVIEW_ENDING):
         sidecar = path.with_name(f"{path.name.removesuffix(FLOW_PREVIEW_ENDING)}{SIDECAR_SUFFIX}")
         return sidecar.exists() and '"feature"' in sidecar.read_text(encoding="utf-8", errors="replace")

@@ -1,4 +1,7 @@
-"""The files and folders that scans skip, such as recycle bins and proxies. docs/edge-cases.md lists them too."""
+"""The files and folders that scans skip, such as recycle bins and proxies (low-resolution copies of videos).
+
+docs/edge-cases.md lists them too.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +90,7 @@ DOWNLOADS = SkipRule(
         *("*.!sync", "*.filepart", "*.incomplete", "*.tmp"),  # Resilio Sync, WinSCP, the Hub and others
     ),
 )
-# People name videos like this too, so these are skipped only beside another file of the same download.
+# Real videos may have such names too, so these files are skipped only next to another file of the same download.
 INTERMEDIATES = SkipRule(
     "yt-dlp's intermediate files",
     files=("*.temp.*", *(f"*.f[1-9][0-9][0-9].{suffix}" for suffix in ("mp4", "webm", "m4a"))),
@@ -98,13 +101,14 @@ TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
 PREVIEWS = SkipRule("GIF previews")  # only in archives
 NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
 
-# `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
+# Parses a lowercase yt-dlp name such as `talk.f137.mp4.part`. `stage` is `temp`, or the ID of an unmerged format.
 DOWNLOAD_NAME = re.compile(
     r"(?P<title>.+?)(\.(?P<stage>temp|f\d+|f(hls|dash)-[^.]+))?(?P<suffix>\.\w+)"
     r"(?P<partial>\.(part|part-frag.*|ytdl|aria2))?"
 )
 
-# {the end of a proxy's path: the paths of its original, without the suffix}, in lowercase
+# A proxy is a low-resolution copy of a video. This maps a regex for the end of a proxy's lowercase path to the possible
+# paths of its original, without the suffix.
 PROXY_NAMES = {
     r"([^/]+)\.lr[fv]": (r"\1",),  # DJI, and GoPro's older and 360° cameras
     r"gl(\w{6})\.lrv": (r"gh\1", r"gx\1", r"gs\1"),  # GoPro
@@ -116,7 +120,7 @@ PROXY_NAMES = {
 }
 PROXY_REGEXES = {re.compile(f"(?:^|(?<=/)){proxy}$"): originals for proxy, originals in PROXY_NAMES.items()}
 ORIGINAL_SUFFIXES = (*VIDEO_SUFFIXES, ".360", ".insv", ".osv")  # with 360° video of GoPro, Insta360 and DJI
-MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # a quick test that spares most files the search with PROXY_REGEXES
+MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # a cheap filter that runs before PROXY_REGEXES
 
 ORDINARY_SUFFIXES = frozenset(COMMON_VIDEO_SUFFIXES) - set(SHARED_SUFFIXES)
 
@@ -129,9 +133,10 @@ def is_ordinary_video(name: str) -> bool:
 
 
 def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> SkipRule | None:
-    """Return the rule that skips a file or folder by its name, unless one of the parts of a `pattern` asks for it.
+    """Return the rule that skips a file or folder with this name, or None.
 
-    `#recycle/*.mp4` asks for that folder, and `*.part` for those files. `*/*.mp4` asks for neither.
+    `pattern` holds the components of the user's glob, which can override a rule: `#recycle/*.mp4` includes that recycle
+    bin, and `*.part` includes unfinished downloads. A general glob such as `*/*.mp4` overrides nothing.
     """
     if not is_folder and is_ordinary_video(name):
         return None
@@ -152,11 +157,15 @@ def find_path_rule(path: PurePath, pattern: Sequence[str] = ()) -> SkipRule | No
         if rule := find_rule(folder, is_folder=True, pattern=pattern):
             return rule
     rule = find_rule(path.name, is_folder=False, pattern=pattern)
+    # A name alone does not prove that a file is yt-dlp's temporary file. That depends on the files next to it.
     return None if rule is INTERMEDIATES else rule
 
 
 def _find_intermediates(names: Sequence[str]) -> set[str]:
-    """Return yt-dlp's intermediate files in one folder. A name counts only beside another file of its download."""
+    """Return yt-dlp's temporary files, such as `a.f137.mp4`, among the names in one folder.
+
+    A name is returned only if the folder has another file of the same download, such as `a.f140.m4a`.
+    """
     suspects = {name for name in names if INTERMEDIATES.matches(name, is_folder=False)}
     if not suspects:
         return set()
@@ -167,7 +176,7 @@ def _find_intermediates(names: Sequence[str]) -> set[str]:
             downloads[match["title"]][name] = match
     confirmed = set[str]()
     for files in downloads.values():
-        # `a.f100.mp4` and `a.f200.mp4` are a numbered series: a download would have its audio in .m4a or .webm.
+        # Keep `a.f100.mp4` and `a.f200.mp4` if there is no other file: a download would include audio in .m4a or .webm.
         if len(files) > 1 and not all(map(_is_numbered_mp4, files.values())):
             confirmed.update(files)
     return suspects & confirmed
@@ -178,7 +187,7 @@ def _is_numbered_mp4(name: re.Match[str]) -> bool:
 
 
 def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
-    """Return the proxies whose originals are among the paths, too."""
+    """Return the low-resolution copies (proxies) whose original videos are also in `paths`."""
     originals_by_proxy = {}
     for path in paths:
         originals = list(_iter_originals(path))
@@ -192,7 +201,7 @@ def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
 
 
 def _iter_originals(proxy: PurePath) -> Iterator[str]:
-    """Yield the lowercase paths, without suffix, that the original would have if this file is a proxy."""
+    """If a file is named like a low-resolution copy, yield its original's possible paths (lowercase, no suffix)."""
     text = proxy.as_posix().lower()
     if MAYBE_PROXY.search(text):
         for regex, originals in PROXY_REGEXES.items():
@@ -201,7 +210,7 @@ def _iter_originals(proxy: PurePath) -> Iterator[str]:
 
 
 class SkippedEntries:
-    """Applies the rules during one scan, and counts what they skip.
+    """Applies the skip rules during one scan, and collects the skipped entries for a single log message.
 
     Args:
         pattern: The parts of the scan's glob. See `find_rule`.
@@ -213,11 +222,11 @@ class SkippedEntries:
         self._unfinished = set[PurePath]()
 
     def add_if_skipped(self, path: PurePath, *, is_folder: bool) -> bool:
-        """Return whether a file or folder is skipped by its name."""
+        """Return whether a file or folder is skipped because of its name. If so, record it for `report`."""
         if not is_folder and is_system_file(path.name):  # even if a pattern asks for hidden files
             return True
         rule = find_rule(path.name, is_folder=is_folder, pattern=self._pattern)
-        if rule is None or rule is INTERMEDIATES:  # `note_names` decides about intermediates
+        if rule is None or rule is INTERMEDIATES:  # yt-dlp's temporary files are left to `note_names`
             return False
         is_dotfile = rule is HIDDEN and not is_folder and path.suffix.lower() not in VIDEO_SUFFIXES
         if not is_dotfile:  # files such as .gitignore are not worth reporting

@@ -1,6 +1,6 @@
-"""Converting the aggregated events of BORIS from the time of an observation to the time in each file.
+"""Converts exports of BORIS, a tool for annotating behavior, to time ranges within each video file.
 
-An observation plays its files one after another, and an event may continue into the next file:
+BORIS measures time from the start of an "observation", which plays several files in a row. An event may span files:
 
     observation   0       2                  8
     files         |-a.mp4-|------b.mp4-------|
@@ -40,7 +40,7 @@ UNLIMITED = Decimal("Infinity")
 
 class _File(NamedTuple):
     name: str
-    start: Decimal  # in the observation
+    start: Decimal  # seconds since the start of the observation
     end: Decimal
 
 
@@ -48,7 +48,7 @@ class BorisConverter:
     """Rewrites the rows of a BORIS export. The rows of any other table are left unchanged.
 
     Args:
-        resolve_path: Returns the path to open, given a row and its column with the file's name.
+        resolve_path: Given a row and the name of its file column, returns the path of that file.
     """
 
     def __init__(self, resolve_path: Callable[[TableRow, str], str], warn: Callable[[str], None]) -> None:
@@ -61,35 +61,35 @@ class BorisConverter:
         names = {name for row in head for name in row.cells}
         if {"Time", "Behavior"} <= names and names & {OBSERVATION, "Media file path"}:
             raise SettingsError("BORIS's tabular events have separate start and stop rows; export aggregated events")
-        standard = {name: COLUMNS_BY_WORDS.get(column_words(name), name) for name in names}
-        original = {new: name for name, new in standard.items()}
-        is_boris = OBSERVATION in names or "Media duration (s)" in original or "Total length" in original
-        if not (is_boris and {OBSERVATION, START, STOP} <= original.keys()):
+        to_boris_name = {name: COLUMNS_BY_WORDS.get(column_words(name), name) for name in names}
+        to_table_name = {new: name for name, new in to_boris_name.items()}
+        is_boris = OBSERVATION in names or "Media duration (s)" in to_table_name or "Total length" in to_table_name
+        if not (is_boris and {OBSERVATION, START, STOP} <= to_table_name.keys()):
             return chain(head, rows)
-        events = self._convert_events([_rename(row, standard) for row in chain(head, rows)])
-        return (_rename(row, original) for row in events)
+        events = self._convert_events([_rename(row, to_boris_name) for row in chain(head, rows)])
+        return (_rename(row, to_table_name) for row in events)
 
     def _convert_events(self, rows: list[TableRow]) -> Iterator[TableRow]:
-        """Yield the events with the times in their files. Point events, which have no duration, are skipped."""
+        """Yield the events with times relative to their video files. Events without a duration are skipped."""
         observations = defaultdict[str, list[TableRow]](list)
         for row in rows:
             observations[cell_text(row.cells.get(OBSERVATION))].append(row)
         playlists = {name: self._find_playlist(events) for name, events in observations.items()}
-        points = 0
+        num_point_events = 0
         for row in rows:
             start, stop = _get_time(row, START), _get_time(row, STOP)
             playlist = playlists[cell_text(row.cells.get(OBSERVATION))]
             if start is not None and start == stop:
-                points += 1
+                num_point_events += 1
             elif playlist:
                 yield from _split_event(row, playlist)
             else:
                 yield row
-        if points:
-            self._warn(f"skipped {pluralize(points, 'point event')}; to use one, give it a later {STOP!r}")
+        if num_point_events:
+            self._warn(f"skipped {pluralize(num_point_events, 'point event')}; to use one, give it a later {STOP!r}")
 
     def _find_playlist(self, events: list[TableRow]) -> list[_File]:
-        """Return the files of an observation in order. A live observation has no files."""
+        """Return the video files of a BORIS observation, in playing order. Empty if it was annotated live."""
         row = events[0]
         player = FIRST_PLAYER.fullmatch(cell_text(row.cells.get("Source")))
         durations = self._list_player_files(row, player[1]) if player else self._list_event_files(events)
@@ -124,11 +124,15 @@ class BorisConverter:
         return list(zip(names, self._measure_named_files(events[0], names), strict=True))
 
     def _are_joined(self, row: TableRow, names: list[str]) -> bool:
-        """Return whether several names lead to one file, as with the `video_root` pattern {Observation id}.mp4."""
+        """Return whether the user has concatenated the files, so that all names resolve to the same path."""
         return len(names) > 1 and len({self._locate(row, name) for name in names}) == 1
 
     def _measure_named_files(self, row: TableRow, names: list[str]) -> list[Decimal]:
-        """Return the durations of the files that have events, after checking that the observation has no others."""
+        """Return the durations of the files in which an observation has events.
+
+        They must add up to the observation's total length. Otherwise, a file without events may shift all times by an
+        unknown amount, and SettingsError is raised. A single file gets an unlimited duration.
+        """
         total = _get_time(row, "Total length")
         if len(names) == 1:
             if total is None:
@@ -155,7 +159,7 @@ class BorisConverter:
         return lengths
 
     def _probe_duration(self, row: TableRow, name: str) -> Decimal | None:
-        """Return a file's declared duration. The bare file name is also tried, as the path may be another machine's."""
+        """Return a file's duration in seconds, or None. If its path fails, also try the file name without folders."""
         from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
         for candidate in dict.fromkeys((name, PureWindowsPath(name).name)):
@@ -168,7 +172,7 @@ class BorisConverter:
         return None
 
     def _locate(self, row: TableRow, name: str) -> str:
-        """Return the path that the row would have if it named this file."""
+        """Resolve a file name to a path, using the row's other cells to fill in a `video_root` pattern."""
         column = _get_file_column(row)
         return self._resolve_path(row._replace(cells={**row.cells, column: name}), column)
 
@@ -222,9 +226,9 @@ def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
             f"{row.place}: {start}–{stop} s is outside the files of its BORIS observation; correct or remove the row"
         )
     for file in files:
-        first = max(start, file.start) - file.start
-        last = min(stop, file.end) - file.start
-        times = {START: first, STOP: last, DURATION: last - first}
+        start_in_file = max(start, file.start) - file.start
+        stop_in_file = min(stop, file.end) - file.start
+        times = {START: start_in_file, STOP: stop_in_file, DURATION: stop_in_file - start_in_file}
         as_cell = str if row.separator else float  # the cells of CSV are strings
         cells = {name: as_cell(time) for name, time in times.items() if name in row.cells}
         yield row._replace(cells={**row.cells, **cells, column: file.name})

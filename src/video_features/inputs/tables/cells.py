@@ -17,7 +17,8 @@ from ...messages import Hint, either
 from ...outputs.segments import is_missing
 from ...storage.paths.locations import URL_PREFIX
 
-# Unambiguous video and audio extensions, which distinguish a path from a title or a label. Other files are read, too.
+# Extensions that show that a cell is a media path, and not a title or a label. This does not limit which files are
+# read.
 MEDIA_SUFFIX = re.compile(
     r"(?i)\.(3gp|3g2|aac|aif[fc]?|amr|apng|asf|avi|caf|divx|dv|f4v|flac|flv|gif|h26[45]|hevc|m2ts|m2v|m4a|m4v|mka|mkv|mov|mp3|mp4|mpe?g|"
     r"mts|mxf|og[agv]|opus|qt|rm|rmvb|ts|vob|wav|webm|webp|wma|wmv|y4m)$"
@@ -68,7 +69,7 @@ def cell_text(cell: Any) -> str:
 
 
 def cell_value(cell: Any) -> str:
-    """Like `cell_text`, for a time: a missing value becomes ""."""
+    """Return a time cell as a stripped string, or "" if it marks a missing value, such as `NA` or `-`."""
     text = cell_text(cell)
     return "" if is_missing(text) or text.lower() in NO_TIME_WORDS else text
 
@@ -94,7 +95,7 @@ def path_exists(path: str) -> bool:
 def parse_cell_seconds(
     cell: Any, unit: str = "", fps: Decimal | None = None, *, commas: bool | None = False
 ) -> Decimal:
-    """Parse a time as exact decimal seconds, so that start + duration equals the end.
+    """Parse a time into seconds. A Decimal is returned so that adding a start and a duration has no rounding error.
 
     Args:
         unit: The unit of a bare number: "frames" or a key of `SECONDS_PER_UNIT`. Seconds by default.

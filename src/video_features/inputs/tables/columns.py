@@ -43,8 +43,8 @@ UNIT_WORDS = {  # in order of preference, for tables that repeat a time in sever
     "m": _words("min mins minute minutes"),
     "h": _words("h hour hours"),
 }
-# A table may repeat a time in a finer unit (`start_s` 2.5, `start_ms` 2500), or split it (`start_s` 2, `start_ms` 500).
-# It is a repeat if the second value is always at least this many times the first.
+# Two columns may hold the same time in two units (`start_s` 2.5, `start_ms` 2500), or two parts of one time (`start_s`
+# 2, `start_ms` 500). They hold the same time if second / first is at least this ratio in every row.
 MIN_REPEAT_RATIOS = {
     ("s", ""): Decimal("0.9"),  # the same value, less 10% for rounding
     ("s", "ms"): Decimal(900),  # 1000, less 10% for rounding
@@ -56,7 +56,7 @@ TIMESTAMP_WORDS = _words("time zeit times timestamp timestamps timecode")
 TIME_WORDS = TIMESTAMP_WORDS | _words("ts segment moment interval span window range")
 RANGE_WORDS = START_WORDS.union(END_WORDS, TIME_WORDS, *UNIT_WORDS.values())  # may name a (start, end) column
 VAGUE_WORDS = _words("in out first last to s second")  # `first_trial` need not be a time
-# An unassigned numeric column with one of these words is refused, because ignoring it may drop a time.
+# An unrecognized numeric column with one of these words is an error, because it may hold a start or an end.
 CERTAIN_TIME_WORDS = (START_WORDS | END_WORDS | TIMESTAMP_WORDS | UNIT_WORDS["s"]) - VAGUE_WORDS
 # Words that leave a time role unchanged, as in `clip_start_time`.
 TIME_QUALIFIERS = _words("video clip event action cue t tc point mark of at the").union(
@@ -180,7 +180,8 @@ def column_unit(column: str) -> str:
 def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     """Return whether a row is a header.
 
-    Unless the row `is_first` in its file, more evidence is needed: `Video, part 2` may be a name in a plain list.
+    The first line of a file (`is_first`) needs only one known column name. A later line needs more evidence, because
+    `Video, part 2` may be a file name in a plain list.
     """
     named = [cell for cell in cells if cell]
     roles = [column_role(cell) for cell in named if column_role(cell)]
@@ -214,7 +215,8 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
     except SettingsError:
         if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
             raise
-    # In a segment table, the further columns may have any name.
+    # A table that starts with path, start_seconds and end_seconds is unambiguous, whatever its other columns are
+    # called.
     columns = dict(zip(("path", "start", "end"), SEGMENT_COLUMNS, strict=True))
     return columns | {name: name for name in ("id", "fps") if name in rows[0]}
 
@@ -235,7 +237,7 @@ def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
 
 
 def _list_relevant_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return the column names, except for columns that would get a role but must not be used."""
+    """Return the column names, without misleading columns: links to web pages, and PySceneDetect's frame numbers."""
     names = list(rows[0])
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
     if "Scene Number" in names:
@@ -252,7 +254,10 @@ def _has_page_urls(rows: Sequence[Mapping[str, Any]], column: str) -> bool:
 
 
 def _choose_column(role: str, by_role: Mapping[str, list[str]], rows: Sequence[Mapping[str, Any]]) -> str:
-    """Return the first column with a role, or "". Raises SettingsError unless its other columns repeat the first."""
+    """Return the preferred column for a role such as "start", or "" if there is none.
+
+    Raises SettingsError if several columns have the role, unless they hold the same times in different units.
+    """
     first, *others = by_role.get(role, [""])
     for other in others:
         if not _repeats_time(rows, first, other):
@@ -280,13 +285,17 @@ def _choose_time_columns(by_role: Mapping[str, list[str]], rows: Sequence[Mappin
 
 
 def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) -> bool:
-    """Return whether `other` has the same times as `column` in a finer unit, rather than their remainders."""
+    """Return whether two columns hold the same times in different units, such as 2.5 s and 2500 ms.
+
+    Returns False if they may be two parts of one time, such as 2 s and 500 ms.
+    """
     min_ratio = MIN_REPEAT_RATIOS.get((column_unit(column), column_unit(other)))
     if min_ratio is None:
         return False
     for row in rows:
         time = try_parse_time(row[column]) or 0
-        other_time = try_parse_time(row[other]) or 10 * min_ratio  # empty or 0 passes for a repeat of up to 10 s
+        # An empty cell or 0 in `other` is tolerated if the time in `column` is at most 10 s.
+        other_time = try_parse_time(row[other]) or 10 * min_ratio
         if other_time < min_ratio * time:
             return False
     return True
@@ -299,7 +308,9 @@ def check_units(cells: Mapping[str, Any]) -> None:
     """
     for name, other in permutations(cells, 2):
         unit = column_unit(other)
-        if column_unit(name) or unit in ("", "s") or (unit == "frames" and column_words(name) & TIMESTAMP_WORDS):
+        if column_unit(name) or unit in ("", "s"):
+            continue
+        if unit == "frames" and column_words(name) & TIMESTAMP_WORDS:  # `start_time` cannot mean frames
             continue
         text = cell_text(cells[name])
         if re.fullmatch(r"[\d.,]*[1-9][\d.,]*", text):  # zero is the same in any unit
@@ -350,7 +361,10 @@ def _find_path_column(
 
 
 def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> str:
-    """Return the table's most preferred path role. With a `video_root`, links are the last resort."""
+    """Return the kind of column to take paths from: the first of `PATH_ROLES` that the table has.
+
+    With a `video_root`, a column of URLs is used only if there is no other choice.
+    """
     for role in PATH_ROLES:
         if role == "link" and has_root:
             continue
@@ -362,7 +376,8 @@ def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> st
 def _choose_fullest_path(texts: dict[str, str], fields: Sequence[str]) -> str:
     """Given {column: text}, return the column whose text contains all others, as `day1/a.mp4` contains `a.mp4`.
 
-    If the columns name different files, the `fields` of a `video_root` pattern decide.
+    If the columns name different files, use the column that the `video_root` pattern refers to (`fields`). Without a
+    pattern, raise SettingsError.
     """
     longest = max(texts, key=lambda name: len(texts[name]))
     conflicting = next((name for name, text in texts.items() if text not in texts[longest]), None)
@@ -407,7 +422,7 @@ def _may_hold_times(column: str) -> bool:
 
 
 def _holds_ranges(column: str, cells: list[str]) -> bool:
-    """Return whether a column has a start and an end in one cell. Without any `cells`, its name decides."""
+    """Return whether a column's cells hold both a start and an end. An empty column is judged by its name."""
     if not cells:
         return column_role(column) == "when"
     return bool(column_words(column) & RANGE_WORDS) and any(map(parse_time_pair, cells))
@@ -441,7 +456,7 @@ def unpack_ranges(rows: Iterator[TableRow], warn: Callable[[str], None]) -> Iter
     rows = chain([first], rows)
     if any(column_role(name) in ("start", "end", "offset") for name in first.cells):
         return rows
-    # Read ahead until each candidate column has had a value. Its first value decides whether it is packed.
+    # Read ahead to the first non-empty cell of each candidate column, which shows whether the column lists ranges.
     undecided = [name for name in first.cells if column_words(name) & PACKED_COLUMN_WORDS]
     head: list[TableRow] = []
     for row in rows:
@@ -486,7 +501,7 @@ def _unpack_column(rows: Iterable[TableRow], column: str, warn: Callable[[str], 
                     f"found {short_repr(part)}; correct or remove it"
                 )
             label, start, end = match.groups()
-            if float(end) <= float(start):  # the published annotations have a few
+            if float(end) <= float(start):  # Charades' official annotations have a few such ranges
                 empty_ranges.append(f"{part!r} in {row.place}")
                 continue
             cells = {**row.cells, column: label, "start_seconds": start, "end_seconds": end}

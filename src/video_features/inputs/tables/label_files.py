@@ -51,7 +51,7 @@ GENERATED_REELS = ("BL", "BLK", "BLACK", "BARS")  # reels without a file
 
 
 def read_label_rows(first: str, lines: NumberedLines) -> Iterable[TableRow] | None:
-    """Return the rows of a label file, or None for any other format. `first`, one of the `lines`, decides."""
+    """Return the rows of a subtitle or Audacity file, or None. The format is detected from the line `first`."""
     for pattern, name in UNSUPPORTED_FORMATS.items():
         if re.fullmatch(pattern, first):
             raise SettingsError(f"this is {name}, which is not supported; {CONVERT_HINT}")
@@ -66,7 +66,8 @@ def _iter_audacity_labels(lines: NumberedLines) -> Iterator[tuple[int, str, str]
     """Yield each label's line number, line and text."""
     for number, line in lines:
         stripped = line.strip()
-        if stripped and not stripped.startswith("\\"):  # such a line has the frequencies of the label above
+        # Audacity puts a label's frequency range on an extra line that starts with a backslash.
+        if stripped and not stripped.startswith("\\"):
             fields = stripped.split("\t", 2)
             text = fields[2] if len(fields) == 3 else ""
             yield number, line, text
@@ -90,18 +91,18 @@ def _iter_cues(lines: NumberedLines) -> Iterator[tuple[int, str, str]]:
 
 def _parse_labels(pattern: re.Pattern[str], column: str, labels: Iterable[tuple[int, str, str]]) -> Iterator[TableRow]:
     """Turn each (line number, line, text) into a row: `pattern` finds the times, and the text goes into `column`."""
-    points = 0
+    num_point_labels = 0
     for number, line, text in labels:
         match = pattern.fullmatch(line.strip())
         if match is None:
             raise SettingsError(f"line {number}: expected a start and an end, found {short_repr(line.strip())}")
         start, end = match[1].replace(",", "."), match[2].replace(",", ".")
         if try_parse_time(start) is not None and try_parse_time(start) == try_parse_time(end):
-            points += 1
+            num_point_labels += 1
         else:
             yield TableRow(f"line {number}", {"start_seconds": start, "end_seconds": end, column: text})
-    if points:
-        log.warning("skipped %s without a duration", pluralize(points, "label"))
+    if num_point_labels:
+        log.warning("skipped %s without a duration", pluralize(num_point_labels, "label"))
 
 
 def video_stems(file: str) -> list[str]:
@@ -171,13 +172,14 @@ def _to_local(location: str) -> str:
 
 
 def _event_to_row(event: _EdlEvent, is_name: Callable[[str], bool]) -> TableRow:
+    """Convert an EDL event to a table row. `is_name` checks whether a file exists."""
     notes = event.notes
     cells = {"clip name": notes.get("clip name", ""), "start": str(event.start), "end": str(event.end)}
     file = notes.get("clip") or notes.get("file")
     if file and (not cells["clip name"] or is_name(_to_local(file))):
         cells["clip name"] = file
     cells |= {name: notes[name] for name in ("source file", "frame rate") if name in notes}
-    # The EDLs that we export have a FRAME RATE, and count from zero unless they declare a start.
+    # EDLs that this package exports have a FRAME RATE note. Their timecodes start at zero unless a note says otherwise.
     default_origin = "0:0:0:0" if "frame rate" in notes else ""
     origin = Timecode.parse(notes.get("start timecode", default_origin))
     return TableRow(f"line {event.line}", cells, is_event=True, origin=origin)

@@ -40,7 +40,7 @@ def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | Non
             main_kind = next(iter(find_media_columns(table).values()), None)
             if main_kind not in MEDIA_KINDS or _lists_other_videos(table, file, has_root):
                 return None
-    except (ImportError, OSError, MediaError) as error:  # the ordinary reader reports it
+    except (ImportError, OSError, MediaError) as error:  # the regular Parquet reader will report the error
         log.debug("%s has no videos of its own: %s", display_location(file), error)
         return None
     return _iter_rows(archive, table, archive.file.location if has_root else location, has_root)

@@ -50,8 +50,8 @@ def match_spelling_on_disk(path: str) -> str:
 class VideoRoot:
     """The `video_root` setting: a folder, a URL, or a pattern such as `videos/{youtube_id}_{time_start:06d}.mp4`.
 
-    `fill` or `join` returns the path at which a row's video is expected. If there is no such file, the `find` methods
-    search the folder.
+    `fill` (for a pattern) and `join` (for a folder) return the path at which a row's video is expected. If there is no
+    such file, the `find` methods search the folder.
     """
 
     def __init__(self, value: str) -> None:
@@ -96,14 +96,18 @@ class VideoRoot:
         if not existing:
             return joined
         first, *others = existing
-        if split_member_path(first) is None:  # most file systems ignore letter case
+        # On a case-insensitive file system, `a.mp4` and `a.MP4` are the same file.
+        if split_member_path(first) is None:
             others = [other for other in others if not Path(other).samefile(first)]
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
         return first
 
     def find(self, path: str) -> str:
-        """Return the path if it exists, or else the only file that fits at any depth, with any video suffix."""
+        """If a path does not exist, search all subfolders of the root for its stem, with any video suffix.
+
+        Returns the match if there is exactly one, and otherwise `path` itself.
+        """
         if URL_PREFIX.match(path) or URL_PREFIX.match(self.text):
             return path
         if path not in self._found:
@@ -115,7 +119,7 @@ class VideoRoot:
         return self._found[path] or path
 
     def find_clip(self, path: str, start: float | None, end: float | None) -> str | None:
-        """For a path that `find` has not found, return the file that is named `ID_START_END`."""
+        """Return a trimmed clip such as `ID_000117_000127.mp4` for a video that `find` could not locate, or None."""
         name = self._get_name(path) if self._is_missing(path) else ""
         return self._choose(name, self._listing.find_clips(name, start, end)) if name else None
 
@@ -125,7 +129,7 @@ class VideoRoot:
     def find_moved(self) -> dict[str, str]:
         """Return {missing path: file of the same name in another folder}.
 
-        Call `find` for all rows first, because two paths that match the same file rule each other out.
+        Call `find` for all rows first: a file that matches two different paths of the table is used for neither.
         """
         return self._listing.find_moved([found or path for path, found in self._found.items()])
 
@@ -146,7 +150,10 @@ class VideoRoot:
 
 
 def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:
-    """Find the video, or else the audio file, named after the first matching stem. Raises SettingsError on a tie."""
+    """Return the video in `folder` that has one of these stems, trying them in order, or None.
+
+    An audio file is accepted if no video has the stem. Raises SettingsError if several files fit equally well.
+    """
     try:
         files = sorted(Path(folder).iterdir())
     except OSError:

@@ -1,6 +1,7 @@
-"""Recognizes files that are already cut to their rows, whose times count from the start of the original upload.
+"""Detects "precut" files: clips that are already trimmed, while their table still has times in the full video.
 
-One row is no proof: 5–15 s of a file of 10 s may be a clip, or the last of several windows. So the table decides:
+One row is not enough evidence. The range 5–15 s with a 10 s file may describe a trimmed clip, or a window that runs
+past the end. So the other rows of the table are considered too:
 
     a.mp4   0–10   5–15      several ranges: not cut
     b.mp4  30–40             as long as its range, which passes its end: cut, unless most files are not
@@ -30,7 +31,7 @@ from ..scanning.archive_scan import expand_archive, find_sequential_archive
 log = logging.getLogger(__name__)
 
 TOLERANCE_SECONDS = 0.5
-MAX_UNCUT_URLS = 8  # measuring a URL costs requests, so it stops if this many URLs at the start are uncut
+MAX_UNCUT_URLS = 8  # probing URLs is slow, so give up if none of this many first URLs looks trimmed
 
 
 class Verdict(Enum):
@@ -40,7 +41,10 @@ class Verdict(Enum):
 
 
 def may_be_precut(segment: Segment | None, duration: float | None) -> bool:
-    """Return whether a range passes the end of its file, and lies beyond it or is at least as long as the file."""
+    """Return whether a file of `duration` seconds may already be trimmed to `segment`.
+
+    The segment must end after the file does. It must also be at least as long as the file, or start after its end.
+    """
     if segment is None or not segment.start or segment.end is None or duration is None:
         return False
     is_long_enough = segment.end - segment.start >= duration - TOLERANCE_SECONDS
@@ -65,7 +69,7 @@ class _Duration(NamedTuple):
 
 
 class PrecutDetector:
-    """Checks the rows of one table. Durations are cached on disk, so that a rerun opens no video."""
+    """Decides which files of a table are already trimmed to their time ranges. Caches their durations on disk."""
 
     def __init__(self, table: str, source_fps: float | None) -> None:
         self._source_fps = source_fps
@@ -81,7 +85,7 @@ class PrecutDetector:
             self._segments[path].add(segment)
 
     def measure_row(self, path: str, segment: Segment | None) -> float | None:
-        """Return the duration of a row's file, or None if it is unknown or cannot matter."""
+        """Return a file's duration in seconds, or None if unknown. Skips ranges that start at 0 or have no end."""
         if segment is None or not segment.start or segment.end is None:
             return None
         duration = self._measure_once(path)
@@ -99,13 +103,17 @@ class PrecutDetector:
         return self._durations[path]
 
     def judge(self, path: str, segment: Segment | None, duration: float | None) -> Verdict:
-        """Decide whether a row's file is already cut to its range. All rows must have been added."""
+        """Decide whether a file is already trimmed to its time range. Call `add_row` for all rows first."""
         if not may_be_precut(segment, duration) or len(self._segments[path]) > 1:
             return Verdict.UNCUT
         assert segment is not None and segment.end is not None and duration is not None
         if _has_length(segment, duration):
+            # The durations match. Accept that, unless the range starts inside the file and uncut files outnumber cut
+            # files.
             is_cut = segment.start >= duration or self._votes[Verdict.CUT] >= self._votes[Verdict.UNCUT]
         else:
+            # A clip may be shorter than its range if the full video ended early. Accept that only if most files are
+            # cut.
             is_short = duration < segment.end - segment.start
             is_cut = is_short and self._votes[Verdict.CUT] > self._votes.total() / 2
         return Verdict.CUT if is_cut else Verdict.UNCLEAR
@@ -139,7 +147,10 @@ class PrecutDetector:
         return votes
 
     def _judge_file_alone(self, path: str, segments: set[Segment]) -> Verdict | None:
-        """Return None if the file is unreadable, or if its range would fit both a cut and an uncut file."""
+        """Guess from one file's duration and time ranges whether it is already trimmed.
+
+        Returns None if the file is unreadable, or if its range would fit both a trimmed and an untrimmed file.
+        """
         if len(segments) > 1:
             return Verdict.UNCUT
         (segment,) = segments
@@ -159,7 +170,7 @@ class PrecutDetector:
         self._cache.save()
 
     def _measure_archive(self, path: str) -> None:
-        """Measure all videos of a sequential archive in one pass, because the table may list them in any order."""
+        """If `path` is in a compressed archive, measure all of its videos now, so that it is decompressed only once."""
         archive = get_holding_file(path)
         if archive not in self._measured_archives and find_sequential_archive(path) is not None:
             self._measured_archives.add(archive)
@@ -169,7 +180,7 @@ class PrecutDetector:
     def _look_up(self, path: str) -> float | None:
         try:
             return self._measure(path, identify(path))
-        except (MediaError, OSError) as error:  # reading the video reports it
+        except (MediaError, OSError) as error:  # the error is reported later, when the video is read
             log.debug("The duration is unknown: %s", error)
             return None
 

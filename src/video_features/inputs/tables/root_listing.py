@@ -46,7 +46,7 @@ CUT_JOURNAL_NAME = ".cut.jsonl"  # marks a folder of clips that `cut` has writte
 CLIP_NAMES = (re.compile(r"(.+)_(\d+(?:\.\d+)?)_(\d+(?:\.\d+)?)"), re.compile(r"(.+)_(\d{6})"))
 KINETICS_NAME = re.compile(r"(.+)_\d{6}_\d{6}")
 
-FilesByKey = dict[Hashable, list[str]]  # by stem, and by (ID, start, end) or (ID, start)
+FilesByKey = dict[Hashable, list[str]]  # each file is under its stem; clips also under (ID, start, end) or (ID, start)
 
 
 class RootListing:
@@ -69,11 +69,12 @@ class RootListing:
         return _get_stem(path) in self._plain or _get_stem(path) in self._packed
 
     def _find(self, name: str, keys: Sequence[Hashable]) -> list[str]:
-        """Search the plain files first, and then the archives. Archives are often kept beside their unpacked files."""
+        """Return the files that match `name`. Archives are searched only if no unpacked file matches."""
         files = self._select(name, _look_up(self._plain, keys))
         if not files:
             any_clip_key = (keys[0], None, None)
-            if any_clip_key in self._plain:  # leave it to `find_clips`, so that no archive is decompressed
+            # `find_clips` will find an unpacked `ID_START_END.mp4`, so there is no need to decompress archives.
+            if any_clip_key in self._plain:
                 return []
             return self._select(name, _look_up(self._packed, keys))
         if len(files) == 1 and not self._has_reported_conflict:
@@ -84,8 +85,8 @@ class RootListing:
     def _warn_if_member_differs(self, name: str, file: str, members: list[str]) -> None:
         """Warn if a name fits both a plain file and an archive member of another size."""
         for member in members:
-            first, second = get_fingerprint(file), get_fingerprint(member)
-            if first is not None and second is not None and first.size_bytes != second.size_bytes:
+            unpacked, packed = get_fingerprint(file), get_fingerprint(member)
+            if unpacked is not None and packed is not None and unpacked.size_bytes != packed.size_bytes:
                 self._has_reported_conflict = True
                 text = (
                     f"{name} fits several videos: using {file}, and not {member}; list such videos with their folders"
@@ -128,7 +129,7 @@ class RootListing:
 
     @cached_property
     def _packed(self) -> FilesByKey:
-        """The videos in the archives, which are listed only if a name fits no plain file."""
+        """The videos inside archives. Listing them may be slow, so this is used only if no unpacked file matches."""
         unsupported = [file for file in self._walk if may_hold_videos(file) and not is_archive(str(file))]
         warn_skipped_containers(self._root, unsupported)
         return _group_by_key(path for archive in self._archives for path in _list_packed_videos(archive, warns=True))
@@ -148,7 +149,8 @@ class RootListing:
             return {}
         moves = self._match_missing(names, present)
         if any(Path(path).is_relative_to(self._root) for path in present):
-            # The table's relative paths do start at the root, so a missing cam1/a.mp4 is not cam2/a.mp4.
+            # Other paths of the table exist under the root, so its folders are reliable: do not replace a missing
+            # cam1/a.mp4 with cam2/a.mp4.
             moves = [move for move in moves if not (move.is_foreign and move.is_relative)]
         present_outside_root = [path for path in present if not path.startswith(prefix)]
         moves = _drop_contested_moves(moves, present_outside_root)
@@ -156,12 +158,13 @@ class RootListing:
         return {move.path: move.file for move in moves}
 
     def _match_missing(self, names: dict[str, str], present: set[str]) -> list[_Move]:
-        """Return a move for each missing path that matches exactly one file, by the rules of `VideoNames`.
+        """Pair each missing path with the file under the root that matches it, if there is exactly one such file.
 
         Args:
             names: {path: the path without the root}, for all local paths of the table.
             present: The paths that exist.
         """
+        # A path's "tail" is its longest ending that exists under the root: root/cam1/a.mp4 for /old/cam1/a.mp4.
         tails = {path: find_longest_tail(path, self._root) for path in names if path not in present}
         known_files = [*self._list_candidates(tails.keys()), *present]
         known_files += filter(None, tails.values())  # a tail may be a folder of frames
@@ -198,7 +201,7 @@ class _Move(NamedTuple):
 
 
 def _drop_contested_moves(moves: list[_Move], taken_files: list[str]) -> list[_Move]:
-    """Drop the foreign matches whose file is also claimed by another path: /x/a.mp4 and /y/a.mp4 are two videos."""
+    """Drop inexact matches whose file also matches another path: /x/a.mp4 and /y/a.mp4 cannot both be root/a.mp4."""
     claimed_files = taken_files + [move.file for move in moves if move.is_foreign]
     claims = Counter(map(os.path.realpath, claimed_files))
     return [move for move in moves if not move.is_foreign or claims[os.path.realpath(move.file)] == 1]
@@ -211,7 +214,10 @@ def _report_moves(moves: list[_Move]) -> None:
 
 
 def _select_by_suffix(name: str, files: list[str]) -> list[str]:
-    """Prefer the name's own suffix, and then its kind (video or audio). A name without a suffix prefers videos."""
+    """Among files with the same stem, return the files whose suffix fits `name` best.
+
+    An identical suffix wins, then the same kind of media (video or audio). If `name` has no suffix, videos win.
+    """
     audio = [file for file in files if file.lower().endswith(AUDIO_SUFFIXES)]
     videos = [file for file in files if _is_media(file) and file not in audio]
     if not _is_media(name):
@@ -263,7 +269,7 @@ def _is_in_folders(file: str, folders: list[str]) -> bool:
 
 
 def find_longest_tail(path: str, root: str) -> str | None:
-    """Return the file under `root` that shares most of the end of a path, which may come from another system."""
+    """Return the longest ending of `path` that exists under `root`, such as `root/b/c.mp4` for `D:/a/b/c.mp4`."""
     parts = [part for part in re.split(r"[/\\]|^[A-Za-z]:", path) if part not in ("", ".", "..")]
     for first in range(len(parts)):
         candidate = str(Path(root, *parts[first:]))
@@ -281,6 +287,6 @@ def _split(path: str) -> list[str]:
 
 
 def _get_stem(path: str) -> str:
-    """An ID may contain dots, so only the suffix of a media file or an archive is removed."""
+    """Return a file name without its media or archive suffix. Other dots are kept, as they may be part of an ID."""
     name = "".join(_split(path)[-1:])
     return posixpath.splitext(name)[0] if _is_media(name) else strip_archive_suffix(name)

@@ -28,7 +28,7 @@ LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, 
 LIST_COMMENT = re.compile(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)")  # includes M3U directives, but not `# a.mp4`
 FORMULA_WITHOUT_VALUE = re.compile(rb"</f>(<v ?/>)?</c>")  # in the XML of an Excel sheet
 NUMBER = r"\d+(?:\.\d+)?"
-# Annotation files without a header: {line pattern: constant cells}
+# Annotation files without a header: {regex for a line: cells to add to every row}
 HEADERLESS_FORMATS = {
     # VGGSound
     r'(?P<youtube_id>.{11}),(?P<start_seconds>\d+),(?P<label>".*"|[^,"]*),(?P<split>train|test)': {"duration": "10"},
@@ -68,7 +68,7 @@ class _TextFormatDetector:
         self._is_name = is_name
         self._separators = separators
         self._fields = fields
-        # The lines that have revealed nothing. They are either a title or the first entries of a plain list.
+        # The lines read so far that did not identify the format: a title, or the first entries of a plain list.
         self._preamble: list[tuple[int, str]] = []
         # A header that does not prove that the file is a table: it is in a comment, or names only a path column.
         self._tentative_header: _Header | None = None
@@ -113,7 +113,7 @@ class _TextFormatDetector:
         return read_label_rows(text, chain(malformed, lines))
 
     def _try_table(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
-        """Return the file's rows if this line is the header or the first row. Otherwise, remember the line."""
+        """Return the file's rows if this line is its header or first data row. Otherwise, save it and return None."""
         text = line.strip()
         if not self._preamble and CUT_LIST.fullmatch(text):
             self._preamble.append((number, line))
@@ -131,7 +131,7 @@ class _TextFormatDetector:
         return _read_csv_rows(header, following, self._is_name)
 
     def _try_first_row(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
-        """Return the file's rows if this line is clearly data. Otherwise, add the line to the preamble."""
+        """Return the file's rows if this line is clearly data. Otherwise, save it for later and return None."""
         text = line.strip()
         lines = chain([(number, line)], following)
         header = self._tentative_header
@@ -174,7 +174,8 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         rows = [_split_cells(text, separator) for text in texts]
         if any(len(cells) < 2 for cells in rows):
             continue
-        # Commas and spaces are common in file names. They separate cells only if a first cell names a file.
+        # Commas and spaces are common in file names, so they count as separators only if the text before them is a
+        # file.
         may_be_one_name = separator in (",", " ") or looks_like_path(texts[0])
         if may_be_one_name and not any(is_name(cells[0]) for cells in rows):
             continue
@@ -288,6 +289,8 @@ def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
         _check_record(record, names, separator)
+        # Remove the leading character that keeps spreadsheets from interpreting a cell, unless it is part of a file
+        # name.
         values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
         padded = chain(values, repeat(""))
         yield TableRow(f"line {record.first_line}", dict(zip(names, padded, strict=False)), separator)
@@ -302,7 +305,7 @@ def _without_trailing_blanks(names: list[str]) -> list[str]:
 
 
 def _check_unique_names(names: list[str]) -> None:
-    """Raise SettingsError if a column with a role, such as `start`, occurs twice."""
+    """Raise SettingsError if a recognized column name, such as `start`, occurs twice."""
     for name in names:
         if names.count(name) > 1 and column_role(name):
             raise SettingsError(f"two columns are called {name!r}; rename or remove one")
@@ -376,7 +379,7 @@ def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
     """Yield the rows of a JSON document or a JSON Lines file. JSON Lines is read one line at a time."""
     number, first = next(lines)
     try:
-        json.loads(first)
+        json.loads(first)  # if the first line is valid on its own, the file is JSON Lines
         lines = chain([(number, first)], lines)
     except (ValueError, RecursionError):  # a multi-line document, or invalid JSON
         lines = iter([(number, first + "".join(line for _, line in lines))])
@@ -412,7 +415,7 @@ def _list_json_items(value: Any, line_number: int) -> list[dict[str, Any]]:
 
 
 def _flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
-    """Turn `"segment": {"start": 1.5}` into `"segment start": 1.5`, for the names that have a role."""
+    """Flatten `"segment": {"start": 1.5}` to `"segment start": 1.5`, if that is a recognized column name."""
     flattened: dict[str, Any] = {}
     for name, cell in item.items():
         if isinstance(cell, dict):
@@ -477,7 +480,10 @@ def _list_names_in_splits(value: dict[str, Any]) -> list[str]:
 
 
 def _add_times_to_captions(lists: list[list[Any]]) -> None:
-    """Copy a video's only time range into its captions. MSR-VTT has separate lists of `videos` and `sentences`."""
+    """Give each caption its video's time range, in place, if the video has exactly one range.
+
+    MSR-VTT needs this: its times are in the list `videos`, and its captions in the list `sentences`.
+    """
     ranges_by_video = defaultdict[str, list[dict[str, Any]]](list)
     untimed_rows = []
     for items in lists:
@@ -571,7 +577,8 @@ def _lists_videos(rows: list[list[str]]) -> bool:
 def _excel_cell_text(cell: Any) -> str:
     """Return a cell as a string.
 
-    A question is appended to an ambiguous time. Parsing the time then fails, and the error shows the question.
+    An ambiguous time gets a note, such as "(of a day?)". This makes parsing the time fail on purpose, with the note in
+    the error message.
     """
     text = cell_text(cell.value)
     if isinstance(cell.value, (datetime.time, datetime.timedelta)) and "s" not in cell.number_format.lower():
