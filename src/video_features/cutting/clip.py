@@ -33,8 +33,8 @@ class Clip:
     """The outcome of cutting one row of a table.
 
     Attributes:
-        row: The row.
-        status: "done", "skipped" (the file is up to date), "too short" (for `frames`) or "failed".
+        row: The table row that was cut.
+        status: "done", "skipped" (the file is up to date), "too short" (fewer frames than requested) or "failed".
         file: The clip. None if the row is too short or has failed.
         reason: Why there is no file, in one line that names the source.
         start_seconds: Where the clip starts in the source.
@@ -69,7 +69,7 @@ class Clip:
 
 @dataclass(eq=False)
 class ClipTask:
-    """One file to write. Rows that agree in source, times and id share it.
+    """One clip to write. Table rows with the same source, time range and id share one task.
 
     Attributes:
         video: The source and the time range.
@@ -90,12 +90,12 @@ class ClipTask:
 
     @property
     def source_key(self) -> str:
-        """Equal for all spellings of a path. URLs that differ in their query may be different videos."""
+        """A key for grouping tasks by source: the path with symlinks resolved, or the URL including its query."""
         return self.video.path if is_remote(self.video.path) else canonical_location(self.identity.address)
 
     @property
     def origin(self) -> list[Any]:
-        """The source and the time range as they are stored, without a URL's secrets."""
+        """[source path or URL without credentials, start, end], as saved with each clip to recognize it later."""
         return [canonical_location(self.identity.address), self.video.start_seconds, self.video.end_seconds]
 
 
@@ -123,7 +123,7 @@ CutResult = tuple[ClipTask, WrittenClip | TooShort | Exception]
 
 @dataclass(frozen=True, kw_only=True)
 class CutSettings:
-    """The settings of `cut`, which documents the fields. Raises SettingsError if a setting is invalid."""
+    """The settings of `cut`; see that function for their meanings. Raises SettingsError if a setting is invalid."""
 
     copy: bool = False
     fps: float | None = None
@@ -199,7 +199,8 @@ class CutSettings:
             video_stream=None if self.video_stream is None else str(self.video_stream),
             deinterlace=self.deinterlace,
             background=self.background,
-            colours="bt601" if self.background is None else "tagged",  # only blending goes through RGB
+            # The color matrix matters only with a background, because frames are otherwise not converted to RGB.
+            colours="bt601" if self.background is None else "tagged",
         )
 
     @property
@@ -208,7 +209,7 @@ class CutSettings:
 
 
 def _check_size(size: object) -> str:
-    """Return a size as "480" or "832x480". Raises SettingsError if H.264 cannot have it."""
+    """Normalize a frame size to "480" or "832x480". Raises SettingsError if H.264 does not support the size."""
     text = str(size).lower().replace("×", "x")
     if not re.fullmatch(r"[1-9]\d{0,4}(x[1-9]\d{0,4})?", text):
         raise SettingsError(

@@ -29,11 +29,11 @@ from .clip import CutSettings, TooShort, WrittenClip
 
 log = logging.getLogger(__name__)
 
-ALPHA_CHECK_INTERVAL = 25  # frames; a check converts the frame to RGB
+ALPHA_CHECK_INTERVAL = 25  # check for transparency every this many frames, as it needs a conversion to RGB
 
 
 class VideoClipEncoder:
-    """Selects the frames of a segment as extraction does, and encodes them with the audio that plays meanwhile."""
+    """Encodes one segment of a video with its audio. It selects the same frames as `extract` does for that segment."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class VideoClipEncoder:
 
     @property
     def seconds(self) -> Fraction:
-        """The duration so far."""
+        """The duration of the video that has been written so far."""
         return Fraction(0) if self._output is None else self._output.end - self._output.start
 
     def push(self, frame: Frame) -> None:
@@ -99,14 +99,15 @@ class VideoClipEncoder:
         end = frame.end_seconds
         until = self.sampler.segment.end
         if self._settings.fps is None and until is not None and frame.seconds < until <= end - SLIDE_SECONDS:
-            end = until  # a slide stays on screen long after the range
+            # The frame lasts far beyond the segment, as in a slide show, so end it with the segment.
+            end = until
         self._output.write(frame, end)
 
     def _create_formatter(self, first: Frame) -> FrameFormatter:
         """Choose the clip's frame size and pixel format from its first frame. Warns if the size must be made even."""
         track = self.sampler.track
         pixel_aspect = Fraction(1)
-        cropped_lines = 0  # at the top; an odd number swaps the fields of an interlaced frame
+        cropped_lines = 0  # lines cropped at the top; an odd number swaps the fields of an interlaced frame
         is_transparent = _has_alpha(first)
         if isinstance(track, VideoFileTrack):
             pixel_aspect = get_pixel_aspect(track)
@@ -134,7 +135,7 @@ class VideoClipEncoder:
                 hints=[Hint("{deinterlace} avoids that", deinterlace=True)],
             )
         if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
-            _ = frame.rgb  # the conversion warns if it ignores transparency
+            _ = frame.rgb  # converting to RGB has the side effect of warning if transparency is lost
 
 
 class _Output:
@@ -172,6 +173,7 @@ class _Output:
         self._video.write(self.formatter.convert(frame), self._to_clip_time(frame.seconds), self._to_clip_time(end))
         self.end = max(self.end, end)
         self.frames += 1
+        # Let the audio catch up with the video, in whole seconds. `finish` writes the rest.
         while self._audio and self._audio.write_step(self.end, partial=False):
             pass
 
@@ -183,14 +185,17 @@ class _Output:
         self.container.close()
 
     def _to_clip_time(self, seconds: Fraction) -> Fraction:
-        """Undo Matroska's rounding to milliseconds, which would make a constant frame rate variable."""
+        """Convert a time in the source to a time in the clip, snapped to a multiple of 1/fps if it is very close.
+
+        Matroska rounds timestamps to milliseconds. Without snapping, a constant frame rate would become variable.
+        """
         time = seconds - self.start
         on_grid = round(time * self._fps) / self._fps
         return on_grid if abs(on_grid - time) <= ROUNDING_SECONDS else time
 
 
 class _AudioWriter:
-    """Moves audio from a reader to an encoder, starting at a time in the source."""
+    """Copies audio from a reader to an encoder, one second at a time, from `start` seconds into the source."""
 
     def __init__(self, reader: AudioReader, encoder: AudioEncoder, start: Fraction) -> None:
         self.encoder = encoder
@@ -223,7 +228,7 @@ def _encode_audio(
     """Encode the samples of a segment. If `codec` clips their peaks, start over with floating-point PCM."""
     rate = reader.rate
     suffix = ".flac" if codec == "flac" else ".wav"
-    first = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
+    first_sample = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
     with open_output(path, suffix) as container:
         encoder = AudioEncoder(container, rate, reader.track.layout, codec)
         while True:
@@ -236,14 +241,14 @@ def _encode_audio(
                 waveform = waveform[: max(0, reader.end - position)]
             if not len(waveform):
                 break
-            encoder.write(waveform, position - first, rate)
+            encoder.write(waveform, position - first_sample, rate)
             position += len(waveform)
-        if position == first:
+        if position == first_sample:
             raise empty_range_error(source, "audio", reader.track.end_seconds)
         encoder.finish()
     if encoder.has_clipped:  # audio that was decoded from a lossy codec can exceed full scale
         return _encode_audio(path, segment, source, reader, "pcm_f32le")
-    return WrittenClip(path, suffix, first / rate, position / rate)
+    return WrittenClip(path, suffix, first_sample / rate, position / rate)
 
 
 def empty_range_error(source: MediaSource, noun: str, end: Fraction | None) -> MediaError:

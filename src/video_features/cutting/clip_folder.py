@@ -1,4 +1,4 @@
-"""The output folder of `cut`: what the clips are named, which are ours and up to date, and how they are replaced.
+"""The output folder of `cut`: names the clips, tracks which clips are up to date, and replaces them safely.
 
 A journal lists the files that `cut` wrote, so that no other file is touched. `metadata.csv` is a segment table of the
 clips, in the form of Hugging Face's `videofolder`. Names are valid and unique on Linux, macOS and Windows.
@@ -51,10 +51,10 @@ SOURCE_VERSION = "version of the source"  # the key of [size, modification time]
 
 METADATA_NAME = "metadata.csv"
 CLIP_COLUMNS = ("file_name", "actual_start_seconds", "actual_end_seconds", "actual_frames")
-# `videofolder` would try to open these columns as videos, or replace them with the clip.
+# Hugging Face's `videofolder` loader would try to open these columns as videos, or replace them with the clip.
 RESERVED_COLUMN = re.compile(r"(.*_)?file_names?|video|audio")
 
-# A leading dot would hide the file. Surrogates stand for bytes that are not UTF-8.
+# Characters to replace in file names. This includes a leading dot, which hides a file, and bytes that are not UTF-8.
 FORBIDDEN = re.compile(r'[<>:"/\\|?*\x00-\x1f\x7f\ud800-\udfff]|^[. ]')
 WINDOWS_DEVICE = re.compile(r"^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(?=\.|$)", re.IGNORECASE)
 MAX_NAME_BYTES = 200  # file systems allow 255; this leaves room for a hash and a suffix
@@ -63,13 +63,13 @@ HASH_DIGITS = 8
 
 @dataclass(frozen=True)
 class FileEntry(WrittenFile):
-    """A line of the journal. For metadata.csv, only the fields of `WrittenFile` are set.
+    """What `cut` records about a file that it wrote. For metadata.csv, only the fields of `WrittenFile` are set.
 
     Attributes:
-        origin: The source's address, and the row's start and end.
-        inputs: Everything else that determines the content: the settings, and the version of the source.
+        origin: [source path or URL, start, end].
+        inputs: The settings that the clip was cut with, and the source's size and modification time.
         content: The fields of `Clip` that describe the file.
-        rows: The further columns of each row that names this file.
+        rows: For each table row that led to this clip, its cells other than the path and times.
     """
 
     origin: list[Any] = field(default_factory=list)
@@ -96,7 +96,7 @@ class ClipFolder:
         self._journal = Journal(path / JOURNAL_NAME, FileEntry)
         self._metadata: FileEntry | None = None
         for name, versions in self._journal.read().items():
-            if Path(name).name != name:  # never a file outside the folder
+            if Path(name).name != name:  # ignore an entry that points outside the folder
                 continue
             entry = next((entry for entry in reversed(versions) if entry.matches(path / name)), None)
             if name == METADATA_NAME:
@@ -130,20 +130,24 @@ class ClipFolder:
         del self.clips[entry.key]
 
     def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
-        """Update the origin of the clips whose source has moved, so that they are not cut twice.
+        """Update the saved source path of clips whose source video has moved, so that they are not cut again.
 
         A source has moved if its old path is gone, and exactly one of `sources` has the same file name and size.
         """
-        addresses = defaultdict(set)
+        paths_by_name_and_size = defaultdict(set)
         for source in sources:
             address = canonical_location(source.address)
-            addresses[Path(address).name, source.size_bytes].add(address)
+            paths_by_name_and_size[Path(address).name, source.size_bytes].add(address)
         for key, entry in self.clips.items():
-            old, *times = entry.origin
+            old_path, *times = entry.origin
             size_bytes, _ = entry.inputs[SOURCE_VERSION]
-            matches = addresses[Path(old).name, size_bytes]
-            if len(matches) == 1 and not is_remote(old) and not (os.path.lexists(old) or source_exists(old)):
-                self.clips[key] = replace(entry, origin=[*matches, *times])
+            new_paths = paths_by_name_and_size[Path(old_path).name, size_bytes]
+            if (
+                len(new_paths) == 1
+                and not is_remote(old_path)
+                and not (os.path.lexists(old_path) or source_exists(old_path))
+            ):
+                self.clips[key] = replace(entry, origin=[*new_paths, *times])
 
     def move_to_end(self, name: str) -> None:
         """Make a clip the last one in metadata.csv, if it exists."""
@@ -166,7 +170,7 @@ class ClipFolder:
         write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
 
     def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
-        """Note a file in the journal, then move it into place: in this order, a crash leaves no file unlisted."""
+        """Record a file in the journal, then move it into place. In this order, a crash leaves no unrecorded file."""
         with translate_write_errors(self.path / entry.file):
             fsync_path(temporary)
             self.check_writable(entry.file)
@@ -180,7 +184,7 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
     """Create and lock a folder.
 
     Raises:
-        OutputError: The folder cannot be written, or has a metadata.csv that is not ours.
+        OutputError: The folder cannot be written, or has a metadata.csv that `cut` did not write.
     """
     warn_if_named_like_a_file(path)
     with ExitStack() as stack:
@@ -194,10 +198,11 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
 
 
 def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -> None:
-    """Name each task after its id, or its source and times. If that name is taken, append a hash of source and times.
+    """Set each task's file name: its id, or else its source and times. If that name is taken, a hash is appended.
 
-    `existing` has the origin of each clip in the folder, by folded name. These clips keep their names, so the order of
-    the rows does not matter. An id that the folder has for another origin is a changed row, and gets the same name.
+    `existing` is {case-folded name: [source, start, end]} for the clips already in the folder. These clips keep their
+    names, so reordering the table renames nothing. A task whose id matches an existing clip gets that clip's name even
+    if its source or times have changed.
     """
     choices = {task: _propose_names(task) for task in tasks}
     taken = _reuse_existing_names(choices, existing)
@@ -217,7 +222,7 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
 
 
 def _reuse_existing_names(choices: Mapping[ClipTask, tuple[str, str]], existing: Mapping[str, list[Any]]) -> set[str]:
-    """Name each task whose clip is already in the folder after that clip. Return the folded names that this takes."""
+    """Give each task whose clip already exists that clip's name. Return the assigned names, case-folded."""
     taken: set[str] = set()
     for task, names in choices.items():
         for name in names:
@@ -234,7 +239,7 @@ def _propose_names(task: ClipTask) -> tuple[str, str]:
     plain = FORBIDDEN.sub("_", wanted)
     plain = WINDOWS_DEVICE.sub(r"\1_", plain)
     plain = plain.encode()[:MAX_NAME_BYTES].decode(errors="ignore")
-    # A name must not look like a spreadsheet formula: if metadata.csv escaped it, `videofolder` would miss the file.
+    # Avoid names that look like spreadsheet formulas. Escaping them in metadata.csv would break the links to the files.
     if escape_formula(plain) != plain:
         plain = f"_{plain}"
     key = repr((wanted, task.source_key, task.video.start_seconds, task.video.end_seconds))
@@ -244,16 +249,16 @@ def _propose_names(task: ClipTask) -> tuple[str, str]:
 def _render_metadata(entries: Iterable[FileEntry]) -> bytes:
     """Return metadata.csv, which has a line for each table row of each clip.
 
-    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader would read the escaping
-    apostrophe as part of a caption.
+    Only cells that look like formulas are escaped for spreadsheets. Other text is left alone, because a data loader
+    would read the escaping apostrophe as part of a caption.
     """
     lines = []
     for entry in entries:
-        own = {"file_name": entry.file, **dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))}
-        own |= {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
+        clip_cells = {"file_name": entry.file, **dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))}
+        clip_cells |= {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
         for cells in entry.rows:
-            further = {_escape_column(name): _format_cell(value) for name, value in cells.items()}
-            lines.append(further | own)
+            user_cells = {_escape_column(name): _format_cell(value) for name, value in cells.items()}
+            lines.append(user_cells | clip_cells)
     columns = dict.fromkeys(chain(SEGMENT_COLUMNS, CLIP_COLUMNS, *lines))
     text = io.StringIO()
     writer = csv.DictWriter(text, columns)
@@ -269,6 +274,6 @@ def _escape_column(column: str) -> str:
 
 
 def _format_cell(value: Any) -> Any:
-    if isinstance(value, str) and isinstance(parse_cell(value), str):  # -1E3 is no formula
+    if isinstance(value, str) and isinstance(parse_cell(value), str):  # a number such as -1E3 needs no escaping
         return escape_formula(value)
     return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value

@@ -28,7 +28,7 @@ from .clip_encoder import empty_range_error
 log = logging.getLogger(__name__)
 
 MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
-MIN_SEEK_SECONDS = 30  # a shorter gap between clips is read through
+MIN_SEEK_SECONDS = 30  # for a shorter gap between clips, keep reading instead of seeking
 H264_IDR_SLICE = 5  # the NAL unit type of a keyframe after which nothing refers to earlier frames
 
 
@@ -41,7 +41,10 @@ class _Copy:
 
 
 class CopyingPass:
-    """Copies ranges of a source. Raises MediaError if its packets cannot be indexed, or no container holds them."""
+    """Copies time ranges of one video into clips, without re-encoding.
+
+    Raises MediaError if the video's packets cannot be indexed, or if no output container supports its codecs.
+    """
 
     def __init__(
         self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, create_path: Callable[[], Path]
@@ -71,6 +74,7 @@ class CopyingPass:
                 self._note_time(packet)
                 for copy in self._active.copy():
                     yield from self._advance(copy, packet)
+            # The source has ended, so finish all remaining clips.
             self._active += self._waiting
             for copy in self._active.copy():
                 yield from self._advance(copy, None)
@@ -100,7 +104,7 @@ class CopyingPass:
                 yield packet
 
     def _note_time(self, packet: Packet[Any]) -> None:
-        """Advance a stream's position, and start the clips that it approaches."""
+        """Record how far the packet's stream has been read, and activate clips that start within `MARGIN_SECONDS`."""
         seconds = self._video.container.to_seconds(packet.stream, packet.pts or 0)
         if packet.stream.type == "video":
             self._video_until = max(self._video_until, seconds)
@@ -110,7 +114,7 @@ class CopyingPass:
             self._active.append(self._waiting.popleft())
 
     def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
-        """Give a clip the next packet, or None after the last packet, and yield its result if it has ended."""
+        """Write a packet to a clip, and yield the result if the clip is finished or fails. None ends the input."""
         try:
             if copy.remuxer is None:
                 copy.remuxer = Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)

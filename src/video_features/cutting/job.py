@@ -46,7 +46,8 @@ log = logging.getLogger(__name__)
 IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
 
 WORKER = "cut"
-REVISION = {"revision": 1}  # in `FileEntry.inputs`. Clips without it may have faults that were corrected since.
+# Saved with each clip. A clip without it comes from an older release, and is checked for that release's bugs.
+REVISION = {"revision": 1}
 
 
 @legacy_keywords({"into": "output"})
@@ -100,7 +101,8 @@ def cut(
             Without `prune`, a warning gives the number of such clips.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
-        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
+        precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
+            this is detected from the files' durations.
         progress: Show a progress bar on standard error.
 
     Returns:
@@ -138,7 +140,7 @@ class CutJob:
 
     Attributes:
         removed: The clips that `prune` has removed.
-        num_unlisted: How many clips in the folder the table does not have, after the run.
+        num_unlisted: The number of clips that remain in the folder after the run, but match no row of the table.
     """
 
     def __init__(
@@ -182,8 +184,8 @@ class CutJob:
         return len(self._by_source)
 
     def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
-        """Yield each row's position and outcome as it ends. However the run ends, metadata.csv lists the clips."""
-        raise_on_interrupt()  # nothing has been written up to this point
+        """Yield (row index, outcome) as each row finishes. metadata.csv is updated even if the run is interrupted."""
+        raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), open_clip_folder(self.folder, self._guard) as folder:
             folder.follow_moved_sources({task.identity for task in self._tasks})
             assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
@@ -194,6 +196,7 @@ class CutJob:
                     yield from self._cut_source(tasks, folder, observer)
                 self._handle_unlisted(folder)
             finally:
+                # List the clips in metadata.csv in the order of the table.
                 for task in self._tasks:
                     folder.move_to_end(task.name)
                 folder.save()
@@ -202,7 +205,8 @@ class CutJob:
         """Yield the clips that belong to no row of the table, and that are not inputs of this run."""
         listed = {fold_name(task.name) for task in self._tasks}
         unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
-        # A row whose source cannot be read has no name, but its clip may be the only copy left.
+        # Keep the clips of rows whose source is unreadable, as they may be the only copy left. Such rows have no file
+        # name, so match them by id, or by source and times.
         unreadable = [clip.row for clip in self._unreadable.values()]
         ids = {fold_name(str(row.columns["id"])) for row in unreadable if "id" in row.columns}
         origins = {_describe_origin(str(row.path), row.start_seconds, row.end_seconds) for row in unreadable}
@@ -240,6 +244,7 @@ class CutJob:
                 pending.append(task)
             else:
                 finished[task] = entry
+        # Clips from older releases are cut again if a known bug affected them.
         legacy = [task for task, entry in finished.items() if "revision" not in entry.inputs]
         if legacy and self._needs_correction(legacy, folder):
             for task in legacy:
@@ -254,7 +259,7 @@ class CutJob:
         self, pending: Sequence[ClipTask], source_name: str, folder: ClipFolder, observer: Observer
     ) -> IndexedClips:
         """Cut and store the pending clips of one source, if there are any, and report the progress to `observer`."""
-        source = Task(Video(source_name), 0, "")  # what the progress bar names
+        source = Task(Video(source_name), 0, "")  # a dummy task that gives the progress bar its label
         finished_seconds = 0.0
 
         def show_progress(seconds: float) -> None:
@@ -273,26 +278,32 @@ class CutJob:
         observer.ended([Outcome("", WORKER, status, video_seconds=finished_seconds)])
 
     def _needs_correction(self, tasks: Sequence[ClipTask], folder: ClipFolder) -> bool:
-        """Return whether legacy clips of one source have a known fault, and warn if so."""
+        """Return whether a bug of an older release has affected these clips of one source, and warn if so."""
         try:
-            lost = SourceCutter(tasks, self._settings, folder.create_temporary_path, lambda _: None).find_legacy_fault()
+            lost_property = SourceCutter(
+                tasks, self._settings, folder.create_temporary_path, lambda _: None
+            ).find_legacy_fault()
         except MediaError:  # the source is unreadable, so the clips cannot be cut again
             return False
-        if lost is not None:
+        if lost_property is not None:
             text = "%s: cutting %s again, because an older version did not keep the %s"
-            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(len(tasks), "clip"), lost)
-        return lost is not None
+            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(len(tasks), "clip"), lost_property)
+        return lost_property is not None
 
     def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
-        """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
+        """Return the journal entry of a task's clip if the clip is up to date, or None if it has to be cut.
+
+        Raises OutputError if cutting would replace a file that must be kept.
+        """
         entry = folder.clips.get(fold_name(task.name))
         if entry is None:
-            # Fail before encoding if the usual name is taken. Other suffixes are checked when the clip is stored.
+            # Fail before encoding if NAME.mp4 is taken. Other suffixes are checked when the clip is stored.
             if not self._settings.copy:
                 folder.check_writable(f"{task.name}.mp4")
             return None
         inputs = self._describe_inputs(task)
-        stored = {**_describe_settings(CutSettings()), **entry.inputs}  # a setting may be newer than the clip
+        # Settings that were added after the clip was cut count as having their defaults.
+        stored = {**_describe_settings(CutSettings()), **entry.inputs}
         changes = [name for name, value in inputs.items() if stored.get(name) != value]
         if entry.origin != task.origin:
             changes = ["source or time range"]
@@ -307,7 +318,7 @@ class CutJob:
         return None
 
     def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
-        """Return what determines a clip's content besides its range: the settings and the version of the source."""
+        """Return the settings, and the source's size and mtime. If any of them changes, the clip is outdated."""
         version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
         settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
         return {**_describe_settings(settings), **version}
@@ -338,14 +349,14 @@ class CutJob:
                 rows=_list_columns(task),
             )
             return _report_file(task, "done", folder, folder.add(result.temporary, entry))
-        except WriteError:
+        except WriteError:  # a subclass of OutputError, but it ends the whole run
             raise
         except OutputError as error:
             return _report_problem(task, "failed", error)
 
 
 def _describe_origin(path: str, start: float | None, end: float | None) -> tuple[object, ...]:
-    """Return a key that is equal for a clip and its row, however the row names the source."""
+    """Return (source's stem, start, end), to match a saved clip with a table row even if their folders differ."""
     return min(list_stems(path), key=len), start or 0, end
 
 

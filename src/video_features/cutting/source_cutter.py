@@ -34,17 +34,18 @@ from .transcoding import TranscodingPass
 
 log = logging.getLogger(__name__)
 
-# Roughly what range requests for a clip would transfer. A smaller remote file is downloaded once instead.
+# Estimates of the bytes that range requests transfer per clip, and per second of a clip. A remote file that is smaller
+# than the total estimate is downloaded whole instead.
 BYTES_PER_CLIP, BYTES_PER_SECOND = 32 << 20, 1 << 20
 END_TOLERANCE_SECONDS = 0.05  # tables round their times, and audio often outlasts the video by a frame
 
 
 class SourceCutter:
-    """Cuts tasks that share a source.
+    """Cuts all clips of one source video or audio file.
 
     Args:
         create_path: Returns a new path for a temporary file.
-        on_progress: Receives the total duration of the unfinished clips so far, in seconds.
+        on_progress: Receives the total seconds written so far to the clips that are still being encoded.
 
     Attributes:
         total_seconds: The expected duration of all clips, once the source is open and if it is known.
@@ -67,7 +68,7 @@ class SourceCutter:
         self._identity = tasks[0].identity
 
     def run(self) -> Generator[CutResult, None, None]:
-        """Yield one result for each task. Errors are results too."""
+        """Yield (task, result) for each task. If a clip fails, its exception is yielded as the result."""
         unfinished = dict.fromkeys(self._tasks)
         try:
             with ExitStack() as stack:
@@ -84,7 +85,7 @@ class SourceCutter:
                 yield task, error
 
     def find_legacy_fault(self) -> str | None:
-        """Name the property of this source that older releases lost when cutting it, or return None.
+        """Return what older releases lost when cutting this source, such as "transparency", or None if nothing.
 
         Raises MediaError if the source is unreadable.
         """
@@ -120,7 +121,10 @@ class SourceCutter:
             )
 
     def _get_end_tolerance(self, end: Fraction, clip: WrittenClip) -> float:
-        """Return how much earlier than its row a clip may end. Within the source, rounding can cost part of a frame."""
+        """Return how many seconds a clip may end before the requested `end` without a warning.
+
+        If `end` lies within the source, one frame is allowed, because clips are rounded to whole frames.
+        """
         is_within_source = self._declared_end is not None and end <= self._declared_end + END_TOLERANCE_SECONDS
         if is_within_source and clip.frames:
             return max(END_TOLERANCE_SECONDS, (clip.end_seconds - clip.start_seconds) / clip.frames)
@@ -129,7 +133,8 @@ class SourceCutter:
     def _select_video(self, source: MediaSource) -> FrameTrack:
         options = self._settings.read_options
         if self._settings.copy and isinstance(source, MediaFile) and source.container.format == MATROSKA:
-            options = replace(options, background="black")  # a copy keeps WebM's alpha, so do not warn about it
+            # Setting a background silences the warning about lost transparency. A stream copy keeps WebM's alpha.
+            options = replace(options, background="black")
         return source.frame_track(options)
 
     def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
@@ -190,7 +195,7 @@ class SourceCutter:
         return track if isinstance(track, AudioFileTrack) else None
 
     def _open_audio_reader(self, stack: ExitStack) -> AudioReader:
-        """Open the source a second time, so that audio and video advance independently, however they are stored."""
+        """Open the source a second time for its audio, so that audio and video can be read at different positions."""
         source = stack.enter_context(self._open())
         return stack.enter_context(closing(self._create_audio_reader(source)))
 
@@ -210,7 +215,10 @@ class SourceCutter:
         return size <= BYTES_PER_CLIP * len(segments) + BYTES_PER_SECOND * seconds
 
     def _download(self, stack: ExitStack) -> None:
-        """Read from a temporary copy from now on, unless the URL is a playlist, whose entries are relative to it."""
+        """Download the source to a temporary file, and read that instead.
+
+        An HLS playlist is not downloaded, because its entries are relative to its URL.
+        """
         with closing(open_remote(self._location)) as remote:
             head = remote.read(SNIFF_BYTES)
             if b"#EXTM3U" in head:

@@ -41,7 +41,7 @@ def read_rows(
 
 
 def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None) -> Hint:
-    """Return the next step for a source that does not exist."""
+    """Return a hint on how to use `--video-root`, for a video that was not found."""
     if video_root is not None:
         return Hint(
             "no single file under {} matches; correct the row or {video_root}", display_location(os.fspath(video_root))

@@ -24,7 +24,7 @@ MAX_OPEN_ENCODERS = 8  # each encoder holds dozens of frames
 
 
 class TranscodingPass:
-    """One pass over a source for tasks that are sorted by start.
+    """Decodes a source once, from front to back, and encodes its clips. `tasks` must be sorted by start time.
 
     Attributes:
         deferred: The tasks that overlap too many others, and need another pass.
@@ -62,7 +62,7 @@ class TranscodingPass:
                 encoder.discard()
 
     def _cut_until_gap(self) -> Iterator[CutResult]:
-        """Decode from the next clip's start, until no clip is open and the following clip is worth a seek."""
+        """Seek to the next clip and encode clips from there, until a gap between clips is long enough to seek over."""
         with closing(self._reader.read_from(self._waiting[0].segment.start)) as frames:
             first = self._waiting[0]
             for frame in frames:
@@ -83,7 +83,8 @@ class TranscodingPass:
     def _is_next_near(self, first: ClipTask, seconds: Fraction) -> bool:
         """Return whether to keep decoding up to the next waiting clip, instead of seeking to it.
 
-        The last seek aimed at `first`. It may have landed long before that clip, but seeking again would not help.
+        `first` is the clip that the last seek targeted. If it has not started yet, decoding always continues, because
+        another seek would land on the same keyframe.
         """
         if not self._waiting:
             return False
@@ -93,7 +94,7 @@ class TranscodingPass:
         """Open an encoder for each waiting clip that this frame reaches."""
         while self._waiting:
             start = self._waiting[0].segment.start
-            # The second test is for a frame without duration: the first of two with the same timestamp.
+            # `start == frame.seconds` covers a frame of zero duration, which occurs if two frames share a timestamp.
             is_reached = start < frame.end_seconds or start in (0, frame.seconds)
             if not is_reached:
                 return
@@ -104,7 +105,7 @@ class TranscodingPass:
                 self.deferred.append(task)
 
     def _advance(self, task: ClipTask, frame: Frame | None) -> Iterator[CutResult]:
-        """Give a clip the next frame, or None after the last frame, and yield its result if it has ended."""
+        """Encode a frame into a clip, and yield the result if the clip is finished or fails. None ends the input."""
         encoder = self._active[task]
         try:
             if frame is not None:

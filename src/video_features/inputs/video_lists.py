@@ -134,7 +134,8 @@ def read_list(
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
-        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
+        precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
+            this is detected from the files' durations.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
@@ -152,7 +153,8 @@ def iter_list(
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read.
 
-    `uses_columns` says whether a model may read `Video.columns`; None means unknown. False drops the columns.
+    `uses_columns` says whether a model reads the table's other columns through `Video.columns`, and is None if that is
+    unknown. If it is False, the columns are dropped.
     """
     name = os.fspath(file)
     if not name.strip():
@@ -164,6 +166,7 @@ def iter_list(
 
 
 def _without_columns(entries: Iterable[_Entry]) -> Iterator[Video]:
+    """Yield the videos without their rows' other cells. Warn if two rows differ only in those cells."""
     check = IgnoredColumnCheck()
     for entry in entries:
         check.add(entry.video, entry.get_other_cells())
@@ -177,7 +180,7 @@ def _with_columns(entry: _Entry) -> Video:
 
 
 def check_distinct_rows(videos: Iterable[Video]) -> Iterator[Video]:
-    """Pass the videos through. Raises SettingsError for two rows that share an output, but not their columns."""
+    """Yield the videos unchanged. Raises SettingsError if two rows with different cells would share one output."""
     digests: dict[object, int] = {}
     for video in videos:
         if video.columns:
@@ -207,7 +210,10 @@ def iter_annotated_videos(
 
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
-    """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
+    """Return the rows of a `--segments` file, and whether the file lacks video names, as subtitles do.
+
+    Raises SettingsError if the time ranges cannot be read.
+    """
     reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True, precut=False)
     where = Message("{segments}", segments=display_location(file))
     videos = [entry.video for entry in _read_entries(file, reader, where)]
@@ -273,7 +279,7 @@ def _read_rows(opened: Any, is_name: Callable[[str], bool], fields: Sequence[str
     start = opened.peek(8)
     if start.startswith(b"PK\x03\x04"):  # a ZIP archive
         return read_workbook_rows(BytesIO(opened.read()), is_name, fields)
-    if start.startswith(b"PAR1\x15"):  # a Thrift field follows the signature
+    if start.startswith(b"PAR1\x15"):  # Parquet; the fifth byte rules out a text that starts with "PAR1"
         return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if start.startswith(signature):
@@ -285,8 +291,8 @@ class _ListReader:
     """Converts table rows to videos.
 
     Args:
-        needs_times: The rows are only segments of videos given elsewhere.
-        allow_names: A video's name or ID is enough, because its file will not be opened.
+        needs_times: Whether the table is only used for its time ranges, as with `--segments`.
+        allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
     """
 
     def __init__(
@@ -304,8 +310,9 @@ class _ListReader:
         self._uses_columns = uses_columns
         self._needs_times = needs_times
         self._allow_names = allow_names
-        self._seen_roles: set[str] = set()  # time roles that have had a column; JSON objects may differ in their keys
-        self._reported_roles: set[str] = set()  # time roles whose absence has been reported
+        # Which of "start", "end" and "length" any row has had a column for. JSON rows may differ in their keys.
+        self._seen_roles: set[str] = set()
+        self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self.fields = [] if self._root is None else self._root.fields
@@ -318,7 +325,8 @@ class _ListReader:
             )
         self._has_decimal_commas = False
         where = escape_unprintable(file)
-        self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))  # once each
+        # The cache makes each distinct warning appear only once.
+        self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))
         self._origins = _TimecodeOrigins(self._warn)
         self._detector = PrecutDetector(display_location(file), float(self._fps) if self._fps else None)
 
@@ -348,32 +356,37 @@ class _ListReader:
         entries are buffered.
         """
         detector = self._detector
-        waiting: list[_Entry] = []
+        buffered: list[_Entry] = []
         for entry in entries:
             path, segment = entry.video.path, entry.video.segment
             detector.add_row(path, segment)
-            if waiting or may_be_precut(segment, detector.measure_row(path, segment)):
-                waiting.append(entry)
+            if buffered or may_be_precut(segment, detector.measure_row(path, segment)):
+                buffered.append(entry)
             else:
                 yield entry
-        unclear = []
-        for entry in waiting:
+        unclear_paths = []
+        for entry in buffered:
             path, segment = entry.video.path, entry.video.segment
             verdict = detector.judge(path, segment, detector.measure_row(path, segment))
             if verdict is Verdict.CUT:
                 self._warn(PRECUT_MESSAGE)
             elif verdict is Verdict.UNCLEAR:
-                unclear.append(escape_unprintable(display_location(path)))
+                unclear_paths.append(escape_unprintable(display_location(path)))
             yield _drop_range(entry) if verdict is Verdict.CUT else entry
-        longer = detector.list_longer_files()
-        if longer:
-            count, example = pluralize(len(longer), "longer file"), escape_unprintable(display_location(longer[0]))
+        longer_files = detector.list_longer_files()
+        if longer_files:
+            count, example = (
+                pluralize(len(longer_files), "longer file"),
+                escape_unprintable(display_location(longer_files[0])),
+            )
             self._warn(Message("the listed range still applies to {}, such as {}", count, example, hints=[PRECUT_HINT]))
         detector.save()
-        if unclear:
-            count = pluralize(len(unclear), "row")
+        if unclear_paths:
+            count = pluralize(len(unclear_paths), "row")
             self._warn(
-                Message("the range does not fit the file in {}, as for {}", count, unclear[0], hints=[PRECUT_HINT])
+                Message(
+                    "the range does not fit the file in {}, as for {}", count, unclear_paths[0], hints=[PRECUT_HINT]
+                )
             )
 
     def _follow_moves(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
@@ -452,7 +465,7 @@ class _ListReader:
         )
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
-        """Return {role: column}, warning if more of each video will be read than the user may expect."""
+        """Return {role: column name}, such as {"path": "file", "start": "onset"}. Warn if a time column is missing."""
         columns = assign_columns(rows, has_root=self.has_root, fields=self.fields)
         if "path" in columns:
             if not self.fields:
@@ -530,8 +543,8 @@ class _ListReader:
         """Raise SettingsError if a path cell holds a web page or a bare video ID, which cannot be opened."""
         if VIDEO_PAGE_URL.match(path):
             raise SettingsError(f"{path} is a web page, not a file; list the paths of the files instead")
-        is_name = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
-        if is_name and not self._allow_names:
+        is_bare_id = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
+        if is_bare_id and not self._allow_names:
             pattern = f"videos/{{{column}}}.mp4"
             hint = Hint(
                 "give the location of the files: {video_root}, or a pattern such as {}", pattern, video_root="videos"
@@ -572,7 +585,7 @@ class _ListReader:
     def _check_missing_times(
         self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
     ) -> None:
-        """Warn where a missing time makes a segment longer. An empty end is the usual way to say "to the end"."""
+        """Warn if a row's missing start or end may be a mistake. An empty end is fine: it means the video's end."""
         self._seen_roles |= TIME_ROLES & columns.keys()
         if self._needs_times and not self._seen_roles:
             if len(row.cells) > 1:
@@ -588,7 +601,7 @@ class _ListReader:
     def _report_missing_time(
         self, row: TableRow, columns: dict[str, str], role: str, consequence: str, *, allow_empty: bool
     ) -> None:
-        """Warn about a time cell that holds a marker such as `NA`, or that is empty although it should not be."""
+        """Warn about a time cell that holds a marker such as `NA`, or that is empty unless `allow_empty` is set."""
         name = columns.get(role, role)
         text = cell_text(row.cells.get(name))
         if allow_empty and not text:
@@ -653,14 +666,18 @@ def _drop_range(entry: _Entry) -> _Entry:
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:
-    """Return a row's output name, or "". In CSV, `NA` means missing, unless it is escaped or is the video's stem."""
+    """Return a row's output name, or "" if it has none. In CSV, `NA` means none, except for a video `NA.mp4`."""
     cell = row.cells[column]
     is_marker = row.separator and is_missing(cell) and not isinstance(cell, TextCell)
     return "" if is_marker and cell_text(cell) != Path(path).stem else cell_text(cell)
 
 
 def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
-    """Return the cell for a pattern field. {youtube_id} also matches `YouTubeID`, or falls back to the path column."""
+    """Return the value for a field of a `video_root` pattern, such as {youtube_id}.
+
+    The column's name may be spelled differently (`YouTubeID`). If no column matches and the field identifies a video,
+    the row's `path` is used.
+    """
     if field in cells:
         return cell_text(cells[field])
     for name, cell in cells.items():
@@ -672,7 +689,10 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
 
 
 def _to_frame_number(timecode: Timecode, origin: Timecode, base: int) -> int:
-    """Count frames from 00:00:00:00. Many editors omit the drop-frame mark, so the origin's mode applies too."""
+    """Convert a timecode to frames since 00:00:00:00, at `base` frames per second.
+
+    It is read as drop-frame if the video's start timecode (`origin`) is, because many editors omit the `;` mark.
+    """
     is_drop_frame = timecode.is_drop_frame or origin.is_drop_frame
     return timecode._replace(is_drop_frame=is_drop_frame).to_frames(base)
 
@@ -692,7 +712,10 @@ class _TimecodeOrigins:
         self._probe = functools.lru_cache(1024)(self._probe_file)
 
     def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
-        """Return {role: non-drop timecode relative to the first frame}, or {} if the timecodes stay as they are."""
+        """Convert a row's start and end timecodes to non-drop timecodes that count from the video's first frame.
+
+        For a video that starts at 10:00:00:00, 10:00:05:00 becomes 00:00:05:00. Returns {} if no conversion applies.
+        """
         base = max(1, round(fps))  # frames per second of timecode: 30 for 29.97
         origin, seconds = row.origin, None
         if origin is None:
@@ -705,7 +728,8 @@ class _TimecodeOrigins:
             return {}
         if not starts_at_zero:
             self._warn_if_modes_differ(timecodes, origin, base)
-            if row.origin is None:  # only the video declares the origin, so the table may ignore it
+            # The start timecode comes from the video file, and the table's author may have counted from zero.
+            if row.origin is None:
                 num_frames = (seconds or ASSUMED_DURATION_SECONDS) * float(fps)
                 if not self._counts_from_origin(timecodes, origin, base, num_frames, is_edl=row.is_event):
                     return {}
@@ -721,7 +745,10 @@ class _TimecodeOrigins:
     def _counts_from_origin(
         self, timecodes: dict[str, Timecode], origin: Timecode, base: int, num_frames: float, *, is_edl: bool
     ) -> bool:
-        """Choose the reading of the timecodes that puts the segment inside a video of `num_frames` frames."""
+        """Return whether the timecodes count from the video's start timecode (`origin`), and not from zero.
+
+        The interpretation that places the segment within the video's `num_frames` frames wins.
+        """
         fits_from_zero = any(_to_frame_number(code, origin, base) < num_frames for code in timecodes.values())
         fits_from_origin = any(_count_elapsed_frames(code, origin, base) < num_frames for code in timecodes.values())
         # An EDL has source timecodes by definition; other tables usually count from zero.

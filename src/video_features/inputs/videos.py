@@ -49,7 +49,8 @@ def collect_videos(
 ) -> list[Video]:
     """Return the videos of `iter_videos` without duplicates."""
     if isinstance(paths, (str, os.PathLike)) or (isinstance(paths, (list, tuple)) and len(paths) == 1):
-        return list(iter_videos(paths, pattern, output_path, recursive=recursive))  # a scan finds each path once
+        # A single input cannot produce duplicates.
+        return list(iter_videos(paths, pattern, output_path, recursive=recursive))
     videos: dict[tuple[object, ...], Video] = {}
     for video in iter_videos(paths, pattern, output_path, recursive=recursive):
         videos.setdefault(video.key(), video)
@@ -91,15 +92,17 @@ def _drop_later_parts(videos: list[Video], later_parts: set[str]) -> list[Video]
 
 
 def _expand_archives(videos: list[Video], pattern: str | None) -> Iterator[Video]:
-    """Replace the seekable archives among one input's files with their videos."""
-    if len(videos) == 1 and isinstance(videos[0], ScannedArchive):  # a folder's only archive must have videos
+    """Replace each archive that allows random access with its videos. `videos` all come from one input path."""
+    # A folder's only archive is treated as if the user had passed it, so it is an error if it has no videos.
+    if len(videos) == 1 and isinstance(videos[0], ScannedArchive):
         videos = [Video(videos[0].source)]
     has_videos = False
     for video in videos:
         for expanded in expand_seekable(video, pattern):
             has_videos = True
             yield expanded
-    if videos and not has_videos:  # no archive has videos: the task of the first archive reports this
+    # No archive has videos. Yield the first archive, so that opening it reports an error.
+    if videos and not has_videos:
         yield Video(videos[0].source)
 
 
@@ -116,7 +119,7 @@ def _to_scanned_video(path: str | Path) -> Video:
 def _expand_input(
     item: Source | Video | SegmentRow, index: int, pattern: str | None, output_path: Location | None, recursive: bool
 ) -> list[Video]:
-    """Return the videos and archives that one input stands for. `index` names an array that has no name."""
+    """Expand one input into videos and archives. An unnamed array is called `array_{index}`."""
     if isinstance(item, Video):
         return [item]
     if isinstance(item, SegmentRow):
@@ -161,7 +164,7 @@ def list_given_paths(paths: VideoInputs) -> list[str]:
 
 
 def list_given_folders(paths: VideoInputs, *, recursive: bool) -> list[Location]:
-    """Return the folders among the inputs, as absolute paths or, if they are searched recursively, as URLs."""
+    """Return the input folders as absolute paths. With `recursive`, also return the URLs of remote folders."""
     folders: list[Location] = []
     for path in list_given_paths(paths):
         if recursive and is_remote_folder(path):

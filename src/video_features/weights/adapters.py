@@ -21,7 +21,7 @@ MERGE_SCRIPT = """
 
 
 def check_not_adapter(path: Path, name: str | None = None) -> None:
-    """Raise WeightsError, with the code that merges it, for an adapter's folder or weights file.
+    """Raise WeightsError if `path` is a PEFT adapter. The message shows how to merge it with its base model.
 
     Args:
         name: The adapter's repository, if the folder is in the Hub's cache.

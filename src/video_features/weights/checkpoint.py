@@ -71,7 +71,8 @@ def read_checkpoint(path: Path) -> StateDict:
 def _read_shards(index: Path) -> StateDict:
     state: StateDict = {}
     for shard, expected in tensors_by_shard(index).items():
-        with LoadOptions().apply():  # `weights_key` applies to all shards together
+        # Read each shard with default options, because `weights_key` is applied after the shards are merged.
+        with LoadOptions().apply():
             tensors = read_checkpoint(shard)
         missing = sorted(expected - tensors.keys())
         unexpected = sorted(tensors.keys() - expected)
@@ -88,7 +89,7 @@ def unreadable_checkpoint_error(path: Path, error: Exception) -> WeightsError:
 
     from .unpickler import InvalidCheckpointError
 
-    # Other errors come from inside an unpickler. They are cryptic, or recommend the unsafe loader.
+    # Quote only these error types. Others come from an unpickler, and are cryptic or recommend unsafe loading.
     is_helpful = isinstance(error, (InvalidCheckpointError, RuntimeError, OSError, SafetensorError))
     cause = one_line_message(error) if is_helpful else "damaged, or a different kind of file: download or copy it again"
     return WeightsError(f"{path}: not a checkpoint that can be read safely ({sniff_file(path) or cause})")
@@ -114,17 +115,18 @@ def _is_finite(tensor: torch.Tensor) -> bool:
         tensor = torch.view_as_real(tensor)
     elif tensor.itemsize == 1:  # PyTorch has no float8 reductions
         tensor = tensor.float()
-    # One pass without a copy, about 20 times as fast as `torch.isfinite`: NaN makes both extremes NaN.
+    # Checking only the minimum and maximum is about 20 times as fast as `isfinite` on all values. Any NaN propagates to
+    # both.
     return all(bool(torch.isfinite(extreme)) for extreme in torch.aminmax(tensor))
 
 
 def _is_mask(buffer: torch.Tensor) -> bool:
-    """Whether a model is built with infinity in this buffer, as in a causal mask."""
+    """Return whether a freshly built model's buffer contains infinity on purpose, as a causal mask does."""
     return not _is_finite(buffer) and not _get_stored_values(buffer).isnan().any()
 
 
 def _get_stored_values(tensor: torch.Tensor) -> torch.Tensor:
-    """Return the entries of a sparse tensor, which supports few reductions, or a dense tensor unchanged."""
+    """Return the stored values of a sparse tensor, since it lacks most reductions. Dense tensors pass through."""
     import torch
 
     if tensor.layout == torch.strided or tensor.is_meta:
@@ -152,7 +154,7 @@ class ModelVariants:
         aliases: Aliases = NO_ALIASES,
         ignored: Collection[str] = (),
     ) -> str:
-        """Return a message fragment naming the variants that `state` fits, or "". See `_load_matching`."""
+        """Return a fragment such as ", but of resnet50" that names the variants that `state` fits, or "" if none."""
         from .meta_init import init_on_meta
 
         shapes = {name: tensor.to("meta") for name, tensor in state.items()}
@@ -160,7 +162,8 @@ class ModelVariants:
         for value, build in self.models.items():
             # Some models cannot be built on the meta device.
             with log_and_ignore(Exception, log, "Not comparing with %s", value), init_on_meta():
-                if not _load_matching(build(), shapes, published_name, aliases, ignored):
+                problems = _load_matching(build(), shapes, published_name, aliases, ignored)
+                if not problems:
                     matches.append(value)
         if not matches:
             return ""
@@ -193,8 +196,8 @@ def load_state_dict_strict(
         published_name: Maps a key of the model to its key in `state`, if they differ.
         aliases: {alias: key} for tensors that `state` contains twice. Aliases must be present but are not loaded.
         others: Other variants of the model. The error names the variants that `state` fits.
-        classifier: The submodules on which no embedding depends, as `state` names them, such as `["fc"]`. They may be
-            absent or different, unless their outputs are requested.
+        classifier: The submodules that embeddings do not need, by their names in `state`, such as `["fc"]`. Their
+            weights may be missing or have other shapes, unless their outputs are requested.
 
     Raises:
         WeightsError: A key is missing or unexpected, a shape differs, several prefixes fit, or one of the model's
@@ -224,7 +227,7 @@ def load_state_dict_strict(
 def get_backbone_shapes(
     state: StateDict, classifier: Collection[str] = (), published_name: Callable[[str], str] = str
 ) -> dict[str, tuple[int, ...]]:
-    """Return the shapes of the tensors that every checkpoint of a model must have, by their published names."""
+    """Return {checkpoint key: shape} for a model's required tensors: all but the classifier and batch counters."""
     names = (name for name in state if not name.endswith("num_batches_tracked"))
     shapes = {published_name(name): tuple(state[name].shape) for name in names}
     return {name: shape for name, shape in shapes.items() if not is_within(name, classifier)}
@@ -249,8 +252,8 @@ def _load_matching(
     wrong_shapes = _describe_wrong_shapes(state, expected_shapes)
     unknown = [name for name in state if name not in expected_shapes]
 
-    # Layers upgrade or drop the keys of their older versions. So PyTorch also gets the unknown keys, and decides which
-    # keys are missing or unexpected.
+    # Pass unknown keys to PyTorch too, because a layer may accept keys from its older versions. PyTorch then reports
+    # which keys are really missing or unexpected.
     tensors = {name: state[name] for name in unknown if name not in params}
     for name in params:
         key = published_name(name)

@@ -22,7 +22,7 @@ from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_ca
 log = logging.getLogger(__name__)
 
 BLOCK_BYTES = 1 << 22
-# Timestamps are coarse, so a file that was just modified can change again without a new one ("racy git").
+# A file modified this recently may change again without getting a new timestamp, so its hash is not cached.
 RACY_NANOSECONDS = 2 * 10**9
 
 
@@ -48,7 +48,8 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
     started = time.time_ns()
     computed = _compute_digests(path, before.st_size, with_git_blob)
     changed = max(before.st_mtime_ns, before.st_ctime_ns)
-    if started - changed >= RACY_NANOSECONDS:  # a modification during hashing then changes the key
+    # Cache only if the file was old enough that any later change gives it a new timestamp, and so a new key.
+    if started - changed >= RACY_NANOSECONDS:
         write_cache_entry(entry, key, json.dumps(asdict(computed)))
     return computed
 
@@ -69,7 +70,7 @@ def hash_folder(folder: Path, *, reread: bool) -> str:
 
 
 def _iter_files(folder: Path) -> Iterator[Path]:
-    """Yield the files below a folder, without what tools leave there, such as `.git`, `.cache` and `__pycache__`."""
+    """Yield the files below a folder, skipping `__pycache__` and hidden entries such as `.git`."""
     for path in folder.iterdir():
         if path.name.startswith(".") or path.name == "__pycache__":
             continue

@@ -105,7 +105,9 @@ def _sniff_text(head: bytes) -> str:
     try:
         text = head.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        if error.start < len(head) - 4:  # not just a character cut off at the end of `head`
+        # An error in the last 4 bytes may just be a UTF-8 character that was cut off. An earlier error means binary
+        # data.
+        if error.start < len(head) - 4:
             return ""
         text = head[: error.start].decode("utf-8-sig")
     if any(character < " " and character not in "\t\n\r\f" for character in text):  # control characters

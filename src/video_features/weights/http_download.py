@@ -126,7 +126,8 @@ def _fetch_rest(url: str, part: Path) -> bool:
     except urllib.error.HTTPError as error:
         if error.code != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
             raise
-        error.close()  # nothing beyond `offset`: `part` is complete or too long, which the checksum will show
+        # The server has no bytes after `offset`, so `part` is complete or too long. The checksum will show which.
+        error.close()
         return True
     with response:
         if response.status != HTTPStatus.PARTIAL_CONTENT:

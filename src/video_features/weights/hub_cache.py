@@ -56,10 +56,10 @@ def find_in_hub_cache(repository: str, filenames: tuple[str, ...], revision: str
 
 
 def sha256_in_name(path: Path) -> str:
-    """Return the SHA-256 that the cache uses as a large file's blob name, or "".
+    """Return a file's SHA-256 from the name of its blob in the Hub cache, or "" if it has no such name.
 
-    The blob may itself link into a folder shared by all repositories, where names are a different kind of hash:
-    snapshots/COMMIT/net.bin → blobs/SHA256 → ../blobs/ab/ab….
+    The symlinks may be snapshots/COMMIT/net.bin → blobs/SHA256 → ../blobs/ab/ab…. The last name is another kind of
+    hash, and is recognized by its two-character folder and skipped.
     """
     names = (file.name for file in _symlink_chain(path) if file.parent.name != file.name[:2])
     return next((name for name in names if re.fullmatch("[0-9a-f]{64}", name)), "")

@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 SMALL_FILE_BYTES = 10_000_000  # smaller files are downloaded silently
 PROBE_TIMEOUT_SECONDS = 5.0
-UNREACHABLE_SECONDS = 60.0  # how long a failed probe is trusted
+UNREACHABLE_SECONDS = 60.0  # after a failed probe, assume for this long that the Hub is still unreachable
 _unreachable_until: dict[tuple[str, bool], float] = {}  # {(endpoint, is_optional): monotonic time}
 
 
@@ -60,7 +60,7 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
                 log.info("Downloading %s of %s from the Hugging Face Hub%s", filename, repository, megabytes)
             with _progress_bars_disabled() if is_small else nullcontext():
                 return download_hub_file(repository, filename, revision or None)
-        except LocalEntryNotFoundError:
+        except LocalEntryNotFoundError:  # a subclass of the error below, but it means that the Hub is unreachable
             raise
         except EntryNotFoundError as error:
             missing = error
@@ -68,7 +68,7 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
 
 
 def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_optional: bool = False) -> Path | None:
-    """Like `_download_unless_absent`, but also return None if the Hub is unavailable: cached models work offline."""
+    """Return a repository's file, downloading it if needed. Return None if it is absent or the Hub is unavailable."""
     try:
         return _download_unless_absent(repository, filename, snapshot, is_optional=is_optional)
     except HubUnavailableError as error:
@@ -79,8 +79,8 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
 def download_companions(repository: str, filenames: Sequence[str], snapshot: Path, command: str) -> None:
     """Download a model's small files, if its repository has them. Raises WeightsError if the Hub is unavailable.
 
-    With HF_HUB_OFFLINE, only the config is required: no repository has all the other files, and a copied cache may not
-    record which files the repository lacks.
+    With HF_HUB_OFFLINE, only a missing config is an error. The other files are optional, and without the Hub there may
+    be no way to tell whether the repository has them.
     """
     unchecked = []
     for filename in filenames:
@@ -121,7 +121,8 @@ def _download_unless_absent(
         return snapshot / filename
     if (snapshot.parents[1] / ".no_exist" / snapshot.name / filename).is_file():
         return None
-    # The library writes that marker only if the 404 response names the commit, which many mirrors omit.
+    # Keep our own record of missing files too. huggingface_hub writes `.no_exist` only if the 404 response names the
+    # commit, which many mirrors omit.
     key = f"{os.environ.get('HF_ENDPOINT', '')} {snapshot / filename}"
     marker = cache_folder() / "facts" / f"missing_file-{short_hash(key)}.json"
     if read_cache_entry(marker, key) is not None:
@@ -187,7 +188,7 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
 
 @contextmanager
 def _locking_download(repository: str, filename: str) -> Iterator[None]:
-    """Let jobs wait for each other here, because the library waits for its own lock silently and without a limit."""
+    """Hold our own lock during a download, because huggingface_hub waits for its lock silently and forever."""
     from huggingface_hub import constants
 
     folder = Path(constants.HF_HUB_CACHE, ".locks", f"models--{repository.replace('/', '--')}")
@@ -220,7 +221,7 @@ def _explaining_gate(repository: str) -> Iterator[None]:
     try:
         yield
     except GatedRepoError as error:
-        # Not the configured endpoint: a mirror has no form for the license.
+        # Always link to huggingface.co, because a license cannot be accepted on a mirror.
         raise WeightsError(
             f"the repository is gated: accept its license at https://huggingface.co/{repository} and, once access is "
             "granted, log in to that account with `hf auth login` or HF_TOKEN"

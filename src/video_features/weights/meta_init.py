@@ -17,7 +17,11 @@ ModelT = TypeVar("ModelT")
 
 
 class _SkipOps(TorchFunctionMode):
-    """Skips in-place operations. `zeros` writes zeros instead, so that rejection-sampling initializers terminate."""
+    """Turns the named in-place tensor operations into no-ops.
+
+    With `zeros`, they fill the tensor with zeros instead. Otherwise, an initializer that resamples until all values are
+    in range could loop forever on uninitialized memory.
+    """
 
     def __init__(self, operations: Container[str], *, zeros: bool = False) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""The `Weights` spec, and resolving it to a verified local file: find it in a cache or download it, then hash it."""
+"""`Weights` describes a checkpoint. `resolve_weights` finds it in a cache or downloads it, and verifies its hash."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ FETCH_COMMAND = "video-features weights fetch"
 
 
 class DownloadError(WeightsError):
-    """A download failed. `problem` is the message without the model's name and the advice for offline machines."""
+    """A download failed. `problem` holds only the cause, without the model's name or any hints."""
 
     problem = ""
 
@@ -61,8 +61,8 @@ class Weights:
         url: A download URL. The file is cached in PyTorch's hub folder, in a subfolder for this URL.
         repository: A Hugging Face Hub repository, such as "timm/resnet50.a1_in1k".
         filenames: Candidate files in the repository, in order of preference. Sharded versions are the fallback.
-        path: A local file. For a sharded checkpoint, its index. For your own model, also a folder: all of its files
-            count, except for hidden files.
+        path: A local file. For a sharded checkpoint, its index. Your own model may also use a folder, in which case
+            all files in it are hashed, except for hidden files.
         companions: Other files that the model needs from the repository, downloaded if they exist.
         labels: A file with one class name per line, if no library provides them.
         dependencies: Files in other repositories that the model needs, such as a tokenizer. `weights fetch` gets them.
@@ -74,8 +74,8 @@ class Weights:
         trained_on: The names of the training datasets.
         size_bytes: The approximate download size, including all shards.
         revision: A branch, tag or commit of the repository. Empty means `main`.
-        has_unique_name: Whether no other checkpoint has the file name of `url`, as when it contains `sha256`. The file
-            is then cached under that name alone, and shared with `torch.hub`.
+        has_unique_name: Whether the file name in `url` is unique to this checkpoint, for example because it contains a
+            hash. The file is then cached without a subfolder, where `torch.hub` finds it too.
         is_gated: Whether the repository is known to require a Hugging Face login and an accepted license.
     """
 
@@ -98,7 +98,7 @@ class Weights:
     dependencies: tuple[Weights, ...] = ()
 
     def __post_init__(self) -> None:
-        if self.path is not None:  # a model file may give a string
+        if self.path is not None:  # a user's model may pass a string
             object.__setattr__(self, "path", Path(self.path))
 
     @property
@@ -217,7 +217,8 @@ def check_weights_path(weights: Weights, *, model: str, allows_folder: bool = Fa
     reason = why_not_a_file(weights.path)
     if not reason:
         return
-    if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):  # else `reason` names the likely cause
+    # For a name that is not UTF-8, prefer `reason`, which explains the encoding problem.
+    if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):
         raise WeightsError(f"{model}: no such weights file: {weights.path}")
     raise WeightsError(f"{model}: weights file {weights.path}: {reason}; give the path of a checkpoint file")
 
@@ -237,7 +238,8 @@ def find_local_weights(weights: Weights) -> Path | None:
         return weights.path
     if weights.url:
         paths = [_get_download_path(weights)]
-        if weights.sha256 or weights.git_blob:  # verification rejects another checkpoint of the same name
+        # torch.hub's cache may hold another checkpoint of the same name, so use it only if a hash can be checked.
+        if weights.sha256 or weights.git_blob:
             paths.append(_get_torch_hub_path(weights.url))
         return next((path for path in paths if path.is_file()), None)
     if not weights.repository:
@@ -273,7 +275,10 @@ def verify_weights(path: Path, weights: Weights, *, reread: bool = False, comman
 
 
 def _checkpoint_files(path: Path, weights: Weights) -> dict[Path, Weights]:
-    """Return {tensor file: the spec to verify it against}. The checkpoint's own hashes do not apply to its shards."""
+    """Return {file: the `Weights` to verify it against} for a checkpoint file, or for each of its shards.
+
+    Shards get no expected hashes, because the hashes in `weights` describe the checkpoint as a whole.
+    """
     if not is_checkpoint_index(path):
         return {path: weights}
     return dict.fromkeys(list_checkpoint_shards(path), replace(weights, sha256="", git_blob=""))

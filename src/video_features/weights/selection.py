@@ -1,11 +1,12 @@
-"""Finds a model's tensors in a checkpoint as training saves it.
+"""Finds a model's tensors in a training checkpoint, which may also hold optimizer state and other models.
 
     {"epoch": 3, "optimizer": {…}, "net": {"module.backbone.conv1.weight": …, "module.head.weight": …}}
                                     └┬┘     └──────┬───────┘
                                   wrapper        prefix
 
 `unwrap_state_dict` removes the wrapper when the file is read, and `select_backbone` finds the prefix once the model is
-known. If several wrappers hold state dicts, their keys become prefixes, so that the model decides between them too.
+known. If a file has several state dicts, such as `student` and `teacher`, they are merged with these names as prefixes,
+and `select_backbone` picks the prefix that fits the model.
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ from ..messages import Hint, Message, Setting
 log = logging.getLogger(__name__)
 
 MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
-ROOT_KEY = "."  # selects the tensors without a prefix
+ROOT_KEY = "."  # the `weights_key` that selects the tensors without a prefix
 COMPILE_WRAPPER = "_orig_mod"  # what torch.compile adds to the names of a model, or of each compiled block
 MAX_LISTED_CHOICES = 8
-NEAR_MISS = 0.8  # a prefix that reaches this fraction of the best score may be what the user intends
+NEAR_MISS = 0.8  # warn if another prefix scores above this fraction of the best prefix's score
 
 
 @dataclass(frozen=True)
@@ -64,7 +65,8 @@ _options = ContextVar("load_options", default=DEFAULT_OPTIONS)
 def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) -> Any:
     """Return the state dict in a checkpoint's unpickled content, or the part of it that `weights_key` selects.
 
-    If the content has no state dict, return the object that is in its place, for the caller to report.
+    If there is no state dict, return whatever the file contains instead, so that the caller can describe it in an
+    error.
     """
     main_prefix, main = _enter_main_wrappers(saved)
     states = dict(_iter_state_dicts(saved, is_tensor, "", set()))
@@ -73,12 +75,12 @@ def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) 
     models = _select_model_states(states)
     tensors = {prefix + name: tensor for prefix, state in models.items() for name, tensor in state.items()}
     key = _options.get().key
-    if main_prefix in states:
+    if main_prefix in states:  # a state dict at the top level, or under a standard key such as `model`
         if key is None:
             _warn_about_copies(path, main_prefix, states)
     elif len(models) == 1:
         (main,) = models.values()
-    else:  # `select_backbone` chooses among them
+    else:  # merge all state dicts; `select_backbone` later picks one by its prefix
         main = tensors
     if key is None or key == ROOT_KEY:
         return main
@@ -86,7 +88,7 @@ def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) 
 
 
 def _enter_main_wrappers(saved: Any) -> tuple[str, Any]:
-    """Descend through the usual wrappers. Return their prefix, such as `state_dict.model.`, and what they contain."""
+    """Descend into keys such as `state_dict` and `model`. Return the path (`state_dict.model.`) and its content."""
     prefix = ""
     content = saved
     for wrapper in MAIN_WRAPPERS:
@@ -97,7 +99,10 @@ def _enter_main_wrappers(saved: Any) -> tuple[str, Any]:
 
 
 def _select_model_states(states: dict[str, Mapping[str, Any]]) -> dict[str, Mapping[str, Any]]:
-    """Drop metrics and random states, whose tensors have no dots in their names, unless nothing else would be left."""
+    """Keep the state dicts that look like models, because they have dotted keys such as `conv1.weight`.
+
+    This drops saved metrics and RNG states. If no state dict has dotted keys, all are kept.
+    """
     models = {prefix: state for prefix, state in states.items() if any("." in name for name in state)}
     return models or states
 
@@ -106,7 +111,7 @@ def _select_by_key(key: str, main: Mapping[str, Any], tensors: Mapping[str, Any]
     """Return the tensors under `weights_key`: in the main state dict, or else among all `tensors` of the file."""
     prefix = key.removesuffix(".") + "."
     selected = strip_prefix(main, prefix) or strip_prefix(tensors, prefix)
-    if not selected:  # `select_backbone` suggests keys without the wrappers of torch.compile
+    if not selected:  # our error messages suggest keys without torch.compile's `_orig_mod`
         selected = strip_prefix(remove_compile_wrappers({**tensors, **main}), prefix)
     if not selected:
         keys = list(dict.fromkeys(name.partition(".")[0] for name in (*tensors, *main)))
@@ -120,7 +125,9 @@ def _select_by_key(key: str, main: Mapping[str, Any], tensors: Mapping[str, Any]
 def select_backbone(
     state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None], path: Path
 ) -> tuple[str, dict[str, Any]]:
-    """Return the prefix under which a model's tensors match best, and the tensors under it, with their full names.
+    """Find the key prefix, such as `backbone.`, under which a checkpoint best matches a model.
+
+    Returns the prefix and the tensors under it. Their keys still include the prefix.
 
     The match may be incomplete: the caller loads strictly, and reports what is missing.
 
@@ -135,6 +142,7 @@ def select_backbone(
     scores = _score_prefixes(state, shapes) or {"": 0}
     top_score = max(scores.values())
     best, *ties = sorted(prefix for prefix, score in scores.items() if score == top_score)
+    # With `weights_key`, the user's prefix has already been stripped, so a match without a prefix wins any tie.
     is_chosen_by_user = best == "" and _options.get().key is not None
     if not is_chosen_by_user:
         if ties:
@@ -164,7 +172,7 @@ def _log_chosen_prefix(path: Path, best: str, scores: Mapping[str, int]) -> None
 
 
 def check_classifier_unused(path: Path, classifier: Collection[str], problems: str) -> None:
-    """Raise WeightsError if an output depends on these submodules, which could not be loaded because of `problems`."""
+    """Raise WeightsError if the run needs the classifier, whose weights did not load because of `problems`."""
     options = _options.get()
     is_saved = any(is_within(name, classifier) for name in options.modules)
     is_parent_saved = any(is_within(name, options.modules) for name in classifier)
@@ -204,7 +212,7 @@ def remove_compile_wrappers(state: Mapping[str, Any]) -> Mapping[str, Any]:
 def _iter_state_dicts(
     saved: Any, is_tensor: Callable[[Any], bool], prefix: str, visited: set[int]
 ) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield each nested mapping of names to tensors, with its prefix. An optimizer's state has numbers as keys."""
+    """Yield (dotted prefix, state dict) for each nested state dict. Integer keys, as in optimizers, are skipped."""
     if not isinstance(saved, Mapping) or not saved or id(saved) in visited:
         return
     if all(isinstance(name, str) and is_tensor(value) for name, value in saved.items()):
@@ -217,7 +225,8 @@ def _iter_state_dicts(
 
 
 def _warn_about_copies(path: Path, main_prefix: str, states: Mapping[str, Mapping[str, Any]]) -> None:
-    """Name the other copies of the main state dict, such as `model_ema` beside `model`."""
+    """Warn if the checkpoint has other versions of the weights in use, such as `model_ema` next to `model`."""
+    # Compare only the last two components of each key, because the copies may have different prefixes.
     endings = {prefix: {tuple(name.split(".")[-2:]) for name in state} for prefix, state in states.items()}
     main_endings = endings.pop(main_prefix)
     copies = [prefix.removesuffix(".") for prefix in endings if endings[prefix] >= main_endings]
@@ -228,18 +237,18 @@ def _warn_about_copies(path: Path, main_prefix: str, states: Mapping[str, Mappin
 
 
 def _score_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None]) -> dict[str, int]:
-    """Return the number of names and shapes that match under each prefix."""
-    sizes: Counter[str] = Counter()
-    matches: Counter[str] = Counter()
+    """Score how well the tensors under each prefix fit a model: 1 point per matching name, 2 if the shape fits too."""
+    num_tensors: Counter[str] = Counter()
+    scores: Counter[str] = Counter()
     for name, tensor in state.items():
         for prefix in _list_prefixes(name):
-            sizes[prefix] += 1
-            rest = name.removeprefix(prefix)
-            if rest in shapes:
-                matches[prefix] += 2 if shapes[rest] == tensor.shape else 1
+            num_tensors[prefix] += 1
+            name_in_model = name.removeprefix(prefix)
+            if name_in_model in shapes:
+                scores[prefix] += 2 if shapes[name_in_model] == tensor.shape else 1
     # A single block may match by chance: ResNet has both `bn1.weight` and `layer1.0.bn1.weight`. So a prefix must have
     # more than half as many tensors as the model.
-    return {prefix: count for prefix, count in matches.items() if 2 * sizes[prefix] > len(shapes)}
+    return {prefix: score for prefix, score in scores.items() if 2 * num_tensors[prefix] > len(shapes)}
 
 
 def _list_prefixes(name: str) -> list[str]:
@@ -248,7 +257,7 @@ def _list_prefixes(name: str) -> list[str]:
 
 
 def _to_key(prefix: str, candidates: Sequence[str]) -> str:
-    """Return the shortest `weights_key` that selects one of the candidates: `teacher` for `teacher.backbone.`."""
+    """Return the shortest `weights_key` that tells `prefix` from the other candidates, such as `teacher`."""
     others = [other for other in candidates if other != prefix]
     unique = (start for start in _list_prefixes(prefix) if not any(other.startswith(start) for other in others))
     given = (_options.get().key or "").removesuffix(".")

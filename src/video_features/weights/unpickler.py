@@ -65,6 +65,8 @@ class InvalidCheckpointError(pickle.UnpicklingError):
     """A file is truncated, inconsistent, or holds something other than weights. The message is meant for users."""
 
 
+# Records a pickled object or call without executing it.¶Each name in the pickle gets a fresh subclass, so a malicious
+# file cannot modify this class.
 class PickledObject:
     """An inert placeholder for any object or call. Each name gets a subclass, so a file cannot modify this class."""
 
@@ -74,7 +76,7 @@ class PickledObject:
     state: Any = None
 
     def __new__(cls, /, *args: Any, **kwargs: Any) -> PickledObject:
-        # A nested class is itself the result of a call: `getattr(Outer, "Inner")`.
+        # `cls` may be an instance, because a nested class is pickled as the call `getattr(Outer, "Inner")`.
         self = object.__new__(cls if isinstance(cls, type) else type(cls))
         self.args = args
         self.entries = {}
@@ -109,7 +111,7 @@ class StorageRef:
         return self.size * self.dtype.itemsize
 
 
-# The pure-Python unpickler: the C one allocates gigabytes for a damaged memo index.
+# Based on the pure-Python unpickler, because the C version can allocate gigabytes when a file is corrupt.
 class _Unpickler(pickle._Unpickler):
     dispatch: ClassVar[dict[int, Any]] = {
         opcode: load for opcode, load in pickle._Unpickler.dispatch.items() if opcode not in UNSUPPORTED_OPCODES
@@ -156,12 +158,13 @@ def to_tensor(pickled: PickledObject, read_storage: Callable[[StorageRef], torch
         return to_tensor(pickled.args[0], read_storage)
     if function == "_rebuild_from_type_v2":  # a tensor with attributes: (rebuild function, type, arguments, attributes)
         return to_tensor(pickled.args[0](*pickled.args[2]), read_storage)
-    if function == "_reconstruct":
+    if function == "_reconstruct":  # a NumPy array, whose state is (version, shape, dtype, is_fortran, data)
         return _array_to_tensor(*pickled.state[1:])
     if function not in ("_rebuild_tensor", "_rebuild_tensor_v2", "_rebuild_tensor_v3"):
         raise _unsupported_error(pickled.name)
     storage, offset, shape, strides = pickled.args[:4]
-    if function == "_rebuild_tensor_v3":  # names the dtype, because newer ones such as float8 have no storage class
+    # Version 3 passes the dtype as its seventh argument, because dtypes such as float8 have no storage class.
+    if function == "_rebuild_tensor_v3":
         dtype = vars(torch)[pickled.args[6].name.removeprefix("torch.")]
     else:
         dtype = storage.dtype
@@ -178,7 +181,7 @@ def to_tensor(pickled: PickledObject, read_storage: Callable[[StorageRef], torch
 
 
 def _array_to_tensor(shape: tuple[int, ...], dtype: PickledObject, is_fortran: bool, data: bytes | str) -> torch.Tensor:
-    """Build the array here, because NumPy trusts the memory layout that a pickle declares."""
+    """Convert a pickled NumPy array to a tensor. NumPy's own unpickling is avoided, as it trusts the file's layout."""
     code = dtype.args[0]
     byte_order = ">" if dtype.state[1] == ">" else "<"
     if code not in ("f2", "f4", "f8"):
@@ -247,7 +250,10 @@ def _is_pickled_tensor(value: Any) -> bool:
 
 
 def _read_legacy(file: io.BufferedReader, path: Path) -> Any:
-    """Read the format of PyTorch before 1.6, from after the magic number. Each storage has an 8-byte size first."""
+    """Read a checkpoint from before PyTorch 1.6. `file` must be positioned after the magic number.
+
+    The pickles are followed by the storages, each of which starts with its element count in 8 bytes.
+    """
     storages: dict[str, StorageRef] = {}
     _version, _system, pickled, keys = (unpickle(file, storages) for _ in range(4))
     if sorted(keys) != sorted(storages):
@@ -307,7 +313,7 @@ def _module_tensors(module: PickledObject, code: zipfile.Path, prefix: str = "")
 
 
 def _declared_tensors(module: PickledObject, code: zipfile.Path) -> list[str] | None:
-    """Return the names of parameters and buffers, as opposed to plain tensors, or None for an old archive."""
+    """Return the parameter and buffer names in a TorchScript module's source, or None if it does not list them."""
     package, _, name = module.name.rpartition(".")
     source = code / f"{package.replace('.', '/')}.py"
     header = rf"^class {re.escape(name)}\(Module\):\s+__parameters__ = (.*)\s+__buffers__ = (.*)"
