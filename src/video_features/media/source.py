@@ -44,7 +44,10 @@ class YuvLayout(NamedTuple):
 
 @dataclass(frozen=True)
 class YuvPlanes:
-    """A decoded 8-bit 4:2:0 frame: tensors if a GPU decoded it, else arrays. Read-only: they may be decoder memory."""
+    """The planes of an 8-bit YUV 4:2:0 frame: tensors if a GPU decoded the frame, otherwise NumPy arrays.
+
+    Do not modify the planes, because the decoder may still be using their memory.
+    """
 
     y: npt.NDArray[np.uint8] | Tensor  # (H, W); H is even
     u: npt.NDArray[np.uint8] | Tensor  # (H / 2, ⌈W / 2⌉)
@@ -65,7 +68,8 @@ class LazyFrame:
     """A decoded frame that is converted to RGB, uint8 (H, W, 3), when called."""
 
     to_rgb: Callable[[], RGB]
-    planes: Callable[[], YuvPlanes | None]  # returns None if only FFmpeg can convert them to the same RGB
+    # Returns None if converting the planes outside of FFmpeg would give different RGB values.
+    planes: Callable[[], YuvPlanes | None]
     decoded: Callable[[], DecodedFrame | None] = lambda: None
     is_transposed: bool = False
 
@@ -79,7 +83,7 @@ class Frame:
     Attributes:
         seconds: When the frame appears.
         end_seconds: When it disappears.
-        source_seconds: When it appears in the source. Unlike `seconds`, `retimed` does not change it.
+        source_seconds: The frame's original time in the source, which `retimed` preserves.
         rgb: uint8 (H, W, 3). Converted on first use, in the calling thread, so unused frames cost nothing.
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
@@ -128,7 +132,7 @@ class Frame:
             return self._to_rgb.decoded() if isinstance(self._to_rgb, LazyFrame) else None
 
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
-        """Return this frame at another time. The RGB conversion is shared."""
+        """Return a copy of this frame with new start and end times. Both frames share one RGB conversion."""
         pixels = LazyFrame(lambda: self.rgb, self.planes, self.decoded, self.is_transposed)
         frame = Frame(seconds, end_seconds, pixels, self.size, is_keyframe=self.is_keyframe)
         frame.source_seconds = self.source_seconds
@@ -184,7 +188,7 @@ class AudioChunk:
 
 
 class SourceWarnings:
-    """The warnings about one source. Each is logged once and kept for the outcome."""
+    """Collects the warnings about one source. Each distinct warning is logged once, and `texts` returns them all."""
 
     def __init__(self, location: str) -> None:
         self.is_quiet = False  # True if the caller reports `texts` itself
@@ -203,12 +207,15 @@ class SourceWarnings:
             log.warning(Message("{}: {}", escape_unprintable(self._location), text))
 
     def note_16_bit_peak(self, peak: int) -> None:
-        """Track the largest 16-bit sample for `finish`. A single dark frame could be just part of a fade."""
+        """Record a frame's largest 16-bit value.
+
+        `finish` warns only if all frames are nearly black, because a single dark frame may be part of a fade.
+        """
         with self._lock:
             self._peak_16_bit = max(self._peak_16_bit, peak)
 
     def finish(self) -> None:
-        """Add the warning that depends on all frames. Call this after they are converted."""
+        """Warn if no 16-bit frame has used its upper bits. Call this after all frames have been converted."""
         bits = next((bits for bits in LOW_BIT_DEPTHS if 0 < self._peak_16_bit < 1 << bits), None)
         if bits is not None:
             self.add(
@@ -264,7 +271,7 @@ class ReadOptions:
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()
-# For reading outside of extraction, where a warning that recommends these settings would not help.
+# For frames that are shown to the user, such as thumbnails. Tone mapping and cropping are on, as in a video player.
 PLAYBACK_READ_OPTIONS = ReadOptions(tone_map="mobius", container_crop=True)
 
 # (start, end) in seconds → whether any frame displayed in that range is needed.
@@ -273,7 +280,10 @@ FramePredicate = Callable[[Fraction, Fraction], bool]
 
 @dataclass(frozen=True)
 class KeyframePredicate:
-    """A `FramePredicate` that wants mostly keyframes. The decoder then decodes no other frames just to check them."""
+    """Marks a `FramePredicate` that selects mostly keyframes.
+
+    For such a predicate, `decode_sparsely` skips the extra frames that it normally decodes to verify its index.
+    """
 
     wants: FramePredicate
 
@@ -324,9 +334,9 @@ class FrameTrack(Track, Protocol):
         """True for an image file with a single frame, whose duration is meaningless."""
 
     def frame_count(self) -> int:
-        """Return the number of frames: as declared, else from duration and rate, else by counting packets.
+        """Return the declared number of frames, or else estimate it from the duration or by counting packets.
 
-        It is exact only if `is_length_stated`. See also `MediaSource.read_frame_times`.
+        The count is exact only if `is_length_stated` is True. `MediaSource.read_frame_times` is always exact.
         """
 
 

@@ -36,7 +36,7 @@ class Video:
         start_seconds: Start of the segment, measured from the container's start. By default, the start of the video.
         end_seconds: End of the segment. By default, the end of the video.
         id: The output name. By default, the file's stem, followed by the time range for a segment.
-        columns: The other cells of its row in a list, which a `VideoModel` may read.
+        columns: If the video comes from a table, the other values in its row, which a `VideoModel` may read.
 
     Raises:
         SettingsError: The path is empty, or the time range or the id is invalid.
@@ -51,7 +51,7 @@ class Video:
     def __post_init__(self) -> None:
         is_plain = self.start_seconds is None and self.end_seconds is None and self.id is None
         if is_plain and (isinstance(self.source, Path) or (isinstance(self.source, str) and self.source.strip())):
-            return  # nothing to check, and there may be millions of videos
+            return  # a fast path for plain paths, of which there may be millions
         self._normalize_source()
         self._normalize_time_range()
         if self.id is not None and not _is_file_name(self.id):

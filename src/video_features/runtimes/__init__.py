@@ -2,5 +2,5 @@
 
 import sys
 
-# On import, OpenVINO sends telemetry from a forked process, unless this package is missing.
+# Importing OpenVINO forks a process that sends telemetry. Making the telemetry package unimportable prevents that.
 sys.modules.setdefault("openvino_telemetry", None)  # type: ignore[arg-type]

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from torch import nn
 
 Array = npt.NDArray[Any]
-# Starts converting a model's method for a batch in another process. The event is set when that process has ended.
+# Takes a method name and an example batch, and starts converting the method to OpenVINO in another process. Returns an
+# event that is set when the process has ended.
 StartConversion = Callable[[str, Any], threading.Event]
 
 
@@ -36,7 +37,11 @@ def import_torch() -> None:
 
 @contextmanager
 def building_models(*, fixes_cores: bool = True) -> Iterator[None]:
-    """Restore the user's random state after layers have drawn their initial weights. See also `limit_torch_threads`."""
+    """Isolate model construction from the caller's PyTorch state.
+
+    Within the block, autocast is off and `limit_torch_threads` applies. Afterward, the random state is restored,
+    because initializing layers consumes random numbers.
+    """
     torch = sys.modules.get("torch")
     if torch is None or not hasattr(torch, "get_rng_state"):  # another thread may have only begun to import it
         yield
@@ -76,7 +81,8 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
-        first_run_inputs: The model's very first run stays in PyTorch unless more inputs than this are left.
+        first_run_inputs: The first time that the model is used, it is converted to OpenVINO only if more than this many
+            inputs remain.
     """
 
     model: str

@@ -28,7 +28,8 @@ ForwardFunction = Callable[[Any], Any]  # a batch of nested tensors → nested t
 MIN_LAUNCH_FRACTION = 0.7  # a graph pays off if launching takes more than this fraction of a pass
 MAX_TIMINGS = 3  # a shape is timed this often before it is rejected, because other threads can distort a timing
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
-PASSES_BEFORE_EVICTION = 4  # about the cost of a capture, so that rare shapes do not keep replacing each other
+# A new input shape must occur this often before it may evict a graph. A capture costs about this many passes.
+PASSES_BEFORE_EVICTION = 4
 REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest value
 NUM_STREAMS = 32  # PyTorch hands out this many streams per GPU, round-robin
 
@@ -46,7 +47,8 @@ class CudaGraphRunner:
     """Replays a model's forward passes as CUDA graphs, where that is faster and gives the same values.
 
     For each input shape, the first pass runs normally, the second pass is timed, and later passes may be replayed.
-    Once there are `MAX_GRAPHS`, a recurring shape replaces the least recently used graph if that graph stays idle.
+    At most `MAX_GRAPHS` graphs are kept. A new shape replaces the least recently used graph only after the shape has
+    occurred several times while that graph was not used.
 
     Attributes:
         min_launch_fraction: With 0, passes are captured even if that does not pay off.
@@ -72,7 +74,7 @@ class CudaGraphRunner:
         self._graphs: OrderedDict[Any, ForwardFunction] = OrderedDict()  # the least recently used first
 
     def run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
-        """Return `function(batch)`, perhaps from a graph. If memory runs out, give up graphs for good."""
+        """Return `function(batch)`, from a graph if possible. If GPU memory runs out, disable graphs and retry."""
         if not self._is_enabled:
             return function(batch)
         try:
@@ -153,7 +155,7 @@ def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:
 def _find_unused_stream() -> torch.cuda.Stream:
     """Return a stream of the current GPU in which no live graph was captured.
 
-    Graphs of one stream share a cuBLAS workspace, which is freed with the first of them:
+    Graphs that were captured in the same stream share a cuBLAS workspace, which is freed when any of them is deleted:
     https://github.com/pytorch/pytorch/issues/193402
     """
     for _ in range(NUM_STREAMS):
@@ -165,21 +167,24 @@ def _find_unused_stream() -> torch.cuda.Stream:
 
 def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction:
     """Capture a pass as a CUDA graph. See https://docs.pytorch.org/docs/stable/notes/cuda.html#cuda-graphs."""
-    # Before 2.13, PyTorch keeps capturing after an error, and then never frees the memory of frames:
-    # https://github.com/pytorch/pytorch/pull/180395. Before 2.8, it cannot be stopped, and this raises AttributeError.
+    # Before PyTorch 2.13, a failed capture stays active in the allocator, which then never frees the memory of frames:
+    # https://github.com/pytorch/pytorch/pull/180395. This private function ends the capture. It is missing before 2.8,
+    # where the AttributeError makes the caller run without graphs.
     end_capture = torch._C._cuda_endAllocateToPool
-    inputs = map_leaves(batch, torch.zeros_like)  # not the values that the replay is verified with
-    side = _find_unused_stream()
+    # Capture with zeros, so that the check with the real batch detects a graph that ignores its inputs.
+    inputs = map_leaves(batch, torch.zeros_like)
+    side_stream = _find_unused_stream()
     pool = torch.cuda.graph_pool_handle()
-    side.wait_stream(torch.cuda.current_stream())
+    side_stream.wait_stream(torch.cuda.current_stream())
     graph = torch.cuda.CUDAGraph()
-    _graph_by_stream[side] = graph
+    _graph_by_stream[side_stream] = graph
     try:
-        with torch.cuda.stream(side):  # after an error, `torch.cuda.graph` would stay in its stream
+        with torch.cuda.stream(side_stream):  # after an error, `torch.cuda.graph` would stay in its stream
+            # A warm-up pass, which capturing requires.
             function(inputs)
             torch.clear_autocast_cache()  # the casts of the weights must be part of the graph
             # Thread-local, because other threads preprocess frames meanwhile.
-            with torch.cuda.graph(graph, pool, side, capture_error_mode="thread_local"):
+            with torch.cuda.graph(graph, pool, side_stream, capture_error_mode="thread_local"):
                 result = function(inputs)
     except Exception:
         with suppress(RuntimeError):  # newer versions have already ended the capture

@@ -1,7 +1,7 @@
 """Starts decoding in the middle of a file, and yields the same frames as a full decode.
 
-The decoder needs a real keyframe and the right parameter sets. Parameter sets apply until they are replaced, and in
-concatenated clips they may appear in-band and only once:
+The decoder needs a real keyframe and the right H.264 or HEVC parameter sets (SPS and PPS). Parameter sets apply until
+they are replaced. In concatenated clips, new sets may be stored only once, with the first keyframe of each clip:
 
     packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
                                              ^ a decoder that starts here would use the sets in the file's header
@@ -42,7 +42,8 @@ CHECKED_PACKETS = 32  # how many packets are checked for plausible timestamps
 FIRST_BACKOFF_SECONDS = Fraction(1, 10)
 BACKOFF_FACTOR = 4
 
-# A one-entry cache of (file and stream, changes), because the segments of a video are usually read one after another.
+# The latest result of `_find_parameter_set_changes`, with its key (file, stream index). One entry is enough, because
+# the segments of a video are usually read one after another.
 _cached_changes: tuple[object, list[int]] = (None, [])
 
 
@@ -59,6 +60,7 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
         with track.reopen() as reopened:
             reopened.decodes_all_packets = False
             keyframe = _seek(reopened, target)
+            # Seeking to the first keyframe saves nothing.
             if keyframe is not None and keyframe <= track.start_seconds:
                 return
             if keyframe is not None and keyframe <= seconds:  # a container that seeks by DTS may land later
@@ -86,7 +88,8 @@ def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
 
     This resets the track's decoder, and the caller must seek again afterward.
     """
-    if any(packet.has_sidedata("new_extradata") for packet in packets):  # FFmpeg would not deliver it a second time
+    # New codec parameters are delivered only once, so they would be lost when the caller seeks again.
+    if any(packet.has_sidedata("new_extradata") for packet in packets):
         return False
     return _is_keyframe(track, packets) and not _needs_earlier_parameter_sets(track, packets[0])
 
@@ -111,7 +114,10 @@ def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
 
 
 def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fraction) -> FramesOrError:
-    """Yield the frames of a track that is positioned at the time `keyframe`, or nothing if they are inexact."""
+    """Decode from the keyframe that the track was seeked to, and yield the frames from `seconds` on.
+
+    `keyframe` is the keyframe's time. Yields nothing if the frames' timestamps turn out to be unreliable.
+    """
     samples: Iterator[Any] = decode_track(track)
     # Skip the leading frames of an open GOP: they are displayed before the keyframe, and may need earlier frames.
     first = next((sample for sample in samples if isinstance(sample, MediaError) or sample.seconds >= keyframe), None)
@@ -136,7 +142,10 @@ def _ends_before(sample: Frame | MediaError, seconds: Fraction) -> bool:
 
 
 def _is_keyframe(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
-    """Check by decoding that `packets` start with a keyframe. An MP4 without a keyframe table flags every packet."""
+    """Return whether the first packet decodes to a keyframe.
+
+    The packet's own flag is not enough: in an MP4 file without a keyframe table, every packet has the flag.
+    """
     for count in (1, 2):  # a frame takes two packets if each field is coded separately
         try:
             frames = [frame for packet in packets[:count] for frame in packet.decode()]
@@ -169,7 +178,7 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
     with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"), track.reopen() as reopened:
         handle, stream = reopened.container.handle, reopened.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
-        # Before PyAV 18.1.1, an entry points into FFmpeg's index, which moves in memory when packets are read.
+        # Copy the timestamps before reading packets, which can invalidate the index entries before PyAV 18.1.1.
         keyframes = [entry.timestamp for entry in stream.index_entries if entry.is_keyframe]
         for timestamp in keyframes:
             handle.seek(timestamp, stream=stream)

@@ -7,7 +7,7 @@ from its keyframe to its last wanted frame. It skips all other GOPs, the rest of
     wanted             x                                 x
     decoded      d d n d                         d d n n d                            n: only if a frame refers to it
 
-As a check, the first few frames and the last one are decoded too, unless only keyframes are wanted.
+To verify the index, the first few frames and the last frame are also decoded, unless only keyframes are wanted.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# For a segment that covers less of the file, decoding all its frames is faster than indexing all packets.
+# If a segment covers less than this fraction of the file, decoding all its frames is faster than indexing the file.
 MIN_SEGMENT_SHARE = Fraction(1, 10)
 MIN_KEYFRAME_SEGMENT_SHARE = Fraction(1, 100)
 MAX_PACKETS_TO_SKIP = 50  # seek over longer runs of unneeded packets instead of reading them
@@ -51,7 +51,8 @@ class _PacketMismatch(Exception):
 def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: FramePredicate) -> FramesOrError:
     """Yield a track's frames. Each run of unwanted frames is merged into one placeholder frame without pixels.
 
-    Yields nothing if the result might be inexact. After a late mismatch, all remaining frames are decoded normally.
+    Yields nothing if the result might differ from a full decode. If a frame contradicts the packet index after other
+    frames were already yielded, all remaining frames are decoded without skipping.
     """
     wants_keyframes = isinstance(wants, KeyframePredicate)
     packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
@@ -89,7 +90,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
     else:
         is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
         min_share = MIN_SEGMENT_SHARE
-        min_frames = CHECKED_PACKETS + 1  # that many are decoded anyway, as a check
+        min_frames = CHECKED_PACKETS + 1  # the first CHECKED_PACKETS are always decoded to verify the index
     if not is_supported:
         return None
     if _is_seeking_faster(track, segment, min_share):
@@ -157,8 +158,8 @@ class _SparseReader:
         for index in indices:
             self._is_needed[packets.display_order[index]] = 1
         self._runs = plan_packet_runs(packets, self._is_needed)
-        unwanted = sum(run.stop - run.first for run in self._runs) - len(indices)
-        if isinstance(wants, KeyframePredicate) and 2 * unwanted > len(packets.pts):
+        num_unwanted_decoded = sum(run.stop - run.first for run in self._runs) - len(indices)
+        if isinstance(wants, KeyframePredicate) and num_unwanted_decoded > len(packets.pts) / 2:
             log_once(
                 Message(
                     "{keyframes}: most frames of some videos are decoded, as their keyframes are further apart than "
@@ -180,25 +181,32 @@ class _SparseReader:
         return indices
 
     def frames(self) -> Iterator[Frame]:
-        """Yield each frame once, decoded or as part of a placeholder. Raises _PacketMismatch or an FFmpeg error."""
+        """Yield the decoded frames, and a placeholder without pixels for each run of skipped frames.
+
+        Raises _PacketMismatch if a frame contradicts the packet index. FFmpeg's errors propagate.
+        """
         count = len(self._packets.display_order)
-        index = 0  # display index of the next frame
-        needed = next(self._needed, count)  # display index of the next needed frame
+        next_index = 0  # display index of the next frame
+        next_needed = next(self._needed, count)  # display index of the next needed frame
         for run in self._runs:
             for decoded in self._decode(run):
-                position = self._packets.find_frame(decoded.pts)
-                if position is None or not index <= position <= needed or decoded.is_corrupt:
+                decoded_index = self._packets.find_frame(decoded.pts)
+                if decoded_index is None or not next_index <= decoded_index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
-                if position > index:
-                    yield Frame(self._times.starts[index], self._times.starts[position], self._fail_on_skipped_frame)
-                yield self._track.build_frame(decoded, self._times.starts[position], self._times.start_of(position + 1))
-                index = position + 1
-                if position == needed:
-                    needed = next(self._needed, count)
-        if needed < count:
+                if decoded_index > next_index:
+                    yield Frame(
+                        self._times.starts[next_index], self._times.starts[decoded_index], self._fail_on_skipped_frame
+                    )
+                yield self._track.build_frame(
+                    decoded, self._times.starts[decoded_index], self._times.start_of(decoded_index + 1)
+                )
+                next_index = decoded_index + 1
+                if decoded_index == next_needed:
+                    next_needed = next(self._needed, count)
+        if next_needed < count:
             raise _PacketMismatch
-        if index < count:
-            yield Frame(self._times.starts[index], self._times.end, self._fail_on_skipped_frame)
+        if next_index < count:
+            yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
 
     def _fail_on_skipped_frame(self) -> Any:
         raise AssertionError(f"{self._track.container.location}: the pixels of a skipped frame were requested")

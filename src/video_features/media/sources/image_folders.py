@@ -29,7 +29,8 @@ from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
 
-MAX_SCANNED_ENTRIES = 1000  # limits searches that only serve a hint, because a folder can have millions of entries
+# How many entries of subfolders are inspected to choose a hint for an error message. A folder can have millions.
+MAX_SCANNED_ENTRIES = 1000
 
 FilesBySuffix = Mapping[str, list[Path]]
 
@@ -48,7 +49,7 @@ def walk_subfolders(folder: Path, exclude: Path | None = None) -> Iterator[Path]
 
 
 def is_series_path(path: str | Path) -> bool:
-    """Return whether a path has the form `walk/img_%05d.jpg`. A file of that very name takes precedence."""
+    """Return whether a path is a template for numbered images, like `walk/img_%05d.jpg`. The disk is not checked."""
     text = str(path)
     if "%" not in text or not text.lower().endswith((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES)):
         return False
@@ -129,7 +130,7 @@ def _count_frames(images: list[Path], members: Mapping[Path, int] | None) -> int
 
 def _describe_other_media(files: FilesBySuffix, images: list[Path]) -> tuple[str, Hint]:
     """Describe the videos or audio files beside the images, as in "2 videos", with a hint on how to read them."""
-    # Next to a playlist, videos may be its segments.
+    # If there are playlists, suggest them instead of the video files, which may be their segments.
     videos = _select(files, PLAYLIST_SUFFIXES) or _select(files, VIDEO_SUFFIXES)
     gifs = _select(files, PREVIEW_SUFFIXES)
     if not videos and len(gifs) > 1 and gifs != images:  # a single GIF would be a preview of the images
@@ -149,7 +150,7 @@ def _list_files(folder: Path) -> list[Path]:
 
 
 def _suggest_inputs(folder: Path) -> Hint:
-    """Say how to read the contents of the subfolders: videos and audio files, or else folders of frames."""
+    """Return a hint that names the option for reading the videos, audio files or frame folders in subfolders."""
     paths = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
     suffixes = {path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder))}
     if suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *PREVIEW_SUFFIXES)) and suffixes & {*IMAGE_SUFFIXES}:

@@ -16,12 +16,13 @@ from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
 SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
-# Names such as 1.0.png and 1.1.png may be a second and a frame number. WebDataset keys have more leading zeros.
+# Matches templates for names like 1.0.png and 1.1.png, which may mean SECOND.FRAME within one video. A WebDataset key
+# looks similar, but is usually zero-padded to five or more digits.
 SECOND_AND_FRAME = re.compile(r"(t|frame_?|img_?)?(\d{1,4}|[1-9]\d+)\.%(02)?d\.\w+")
-MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
+MAX_CAMERA_DIGITS = 2  # in a name with two numbers, such as cam1_0042.jpg, a camera number has at most this many digits
 MAX_LISTED_SAMPLES = 5  # a WebDataset shard has thousands of samples
 MAX_COMPARED_SERIES = 100
-# A short number within a date or a time is a day, an hour or a second, and not a camera.
+# Matches dates and times in file names, whose short numbers must not be mistaken for camera numbers.
 DATE_OR_TIME = re.compile(
     r"""(?<!\d)(
         (19|20)\d\d \D \d\d? \D \d\d? (\D \d\d \D \d\d (\D \d\d)?)?    # 2024-05-01, 2024-05-01_06-30-59
@@ -34,8 +35,8 @@ DATE_OR_TIME = re.compile(
 )
 TIME_WORD = r"""(t | ts | time | s | sec(ond)? | m | min(ute)? | h | hour | d | week | month | jan(uary)? | feb(ruary)?
     | mar(ch)? | apr(il)? | may | june? | july? | aug(ust)? | sep(tember)? | oct(ober)? | nov(ember)? | dec(ember)?)"""
-# In these forms, a number may also identify a subject or a camera. It is taken as a time only if the name's other
-# number does not increase in steps of 1.
+# Matches numbers that could be either a time or the ID of a camera or person. `_is_time` treats such a number as a time
+# unless the other number in the name counts up in steps of 1, as a frame number does.
 POSSIBLE_TIME = re.compile(
     rf"""(?<![a-z]) (?!s\d) {TIME_WORD} [-_=]? \d+    # sec1_ms250, March1_0600, but not the subject s1
       | \d+ {TIME_WORD} (?![a-z])                     # 1s_250ms, 01May_0600
@@ -61,14 +62,19 @@ def compile_template(template: str) -> re.Pattern[str]:
 
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
-    """Return the templates of the series whose numbers overlap, longest first, or [] if the images are one video."""
+    """Detect image names that belong to several videos, such as img_001.jpg and flow_001.jpg.
+
+    Returns the templates of the series whose frame numbers overlap, longest series first, or [] for a single video.
+    """
     samples = find_samples(names)
     if samples and not all(map(SECOND_AND_FRAME.fullmatch, samples)):
         return samples
-    series = [one for one in _iter_series(names) if len(one.numbers) > 1]
-    if sum(len(one.numbers) for one in series) < len(names) / 2:  # names such as hashes form a few series by chance
+    series = [candidate for candidate in _iter_series(names) if len(candidate.numbers) > 1]
+    if (
+        sum(len(candidate.numbers) for candidate in series) < len(names) / 2
+    ):  # names such as hashes form a few series by chance
         return []
-    series.sort(key=lambda one: (-len(one.numbers), one.template))
+    series.sort(key=lambda candidate: (-len(candidate.numbers), candidate.template))
     templates = []
     for longer, shorter in combinations(series[:MAX_COMPARED_SERIES], 2):
         if _overlap(longer, shorter):
@@ -103,6 +109,7 @@ def _format_template(prefix: str, width: int, suffix: str) -> str:
 
 
 def _overlap(longer: _Series, shorter: _Series) -> bool:
+    """Return whether two series cover the same frame numbers, which means that they are different videos."""
     if longer.prefix == shorter.prefix:  # 1.jpg, 2.png, 3.jpg and 4.png are sorted into one video
         return len(longer.numbers & shorter.numbers) > len(shorter.numbers) / 2
     return min(longer.numbers) <= max(shorter.numbers) and min(shorter.numbers) <= max(longer.numbers)
@@ -129,7 +136,8 @@ def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
 def _find_frame_number(names: list[list[str]]) -> int | None:
     """Return the position of the frame number in names that are split like `["cam", "1", "_", "0042", ".jpg"]`.
 
-    One other number may vary, if it looks like a camera's. Returns None for timestamps such as `12-59-58.jpg`.
+    One other number may vary between the names, if it looks like a camera number. Returns None if there is no frame
+    number, as in timestamps such as `12-59-58.jpg`.
     """
     values = {position: {parts[position] for parts in names} for position in range(1, len(names[0]), 2)}
     digits = {position: max(map(len, numbers)) for position, numbers in values.items() if len(numbers) > 1}
@@ -149,7 +157,10 @@ def _find_frame_number(names: list[list[str]]) -> int | None:
 
 
 def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
-    """Return whether the numbers at two positions of some split names are a larger and a smaller unit of time."""
+    """Return whether two numbers in the names form a timestamp, like the seconds and milliseconds in `01_333.jpg`.
+
+    Each name is split into text and numbers. `major` and `minor` are the positions of the larger and smaller unit.
+    """
     if _is_in_match(DATE_OR_TIME, names[0], major):
         return True
     # Join the two numbers: 01_333 becomes 1333.
@@ -164,5 +175,6 @@ def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
 
 
 def _is_in_match(pattern: re.Pattern[str], parts: list[str], position: int) -> bool:
+    """Return whether `parts[position]` lies within a match of `pattern` in the joined name."""
     offset = len("".join(parts[:position]))
     return any(match.start() <= offset < match.end() for match in pattern.finditer("".join(parts)))

@@ -90,7 +90,7 @@ class _RecordingReader:
     def av_options(self) -> dict[str, Any]:
         if not self._pipe.is_mjpeg:
             return NO_EXTERNAL_ACCESS
-        # FFmpeg would wait for 40 frames to measure the rate of the timestamps that it generates itself.
+        # Shorten FFmpeg's stream analysis, which would otherwise wait for 40 frames to estimate the frame rate.
         options = {**NO_EXTERNAL_ACCESS["container_options"], "analyzeduration": "1"}
         return {"format": "jpeg_pipe", "container_options": options}
 

@@ -66,13 +66,16 @@ def hash_frames(frames: npt.NDArray[Any]) -> str:
 
 
 def as_source(value: Any) -> Any:
-    """Convert `Frames` to an array (T, H, W, 3) or a `MemoryVideo`. Other values pass through, such as paths.
+    """Convert in-memory frames or video data to an array (T, H, W, 3) or a `MemoryVideo`.
+
+    Other values, such as paths, are returned unchanged.
 
     Raises:
         MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
     """
     value = convert_memory_video(value)
     if isinstance(value, Iterator):
+        # Peek at the first item: the iterator may yield paths instead of frames.
         first = list(islice(value, 1))
         items = chain(first, value)
         return FrameIterator(items) if first and _is_frame(first[0]) else items
@@ -114,7 +117,7 @@ def _to_rgb_frames(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
 
 
 def _is_pil_image(value: object) -> bool:
-    """Test the type without importing Pillow: if it is not loaded, no such image exists."""
+    """Return whether a value is a PIL image, without importing Pillow if it is not loaded yet."""
     return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 

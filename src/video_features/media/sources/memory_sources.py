@@ -1,4 +1,4 @@
-"""Videos that a Python program holds: the bytes of a file, or a decoder of torchcodec."""
+"""Sources without a path: the bytes of a video file, a pipe, or a torchcodec decoder."""
 
 from __future__ import annotations
 
@@ -103,7 +103,8 @@ class Pipe(MemoryVideo):
 
     def __init__(self, file: Any, head: bytes) -> None:
         if isinstance(file, io.BufferedReader) and isinstance(file.raw, io.FileIO):
-            # A buffered read holds a lock while it waits, so the caller could neither close a stalled pipe nor exit.
+            # Switch to the unbuffered file. A buffered read holds a lock while it waits for data, which would keep the
+            # caller from closing a stalled pipe or exiting.
             head += file.read1()
             self._buffered_file = file  # keep a reference: garbage collection would close the raw file
             file = file.raw
@@ -123,7 +124,8 @@ def convert_pipe(value: Any) -> Any:
     """Convert a pipe to a `Pipe` if its format can be streamed, or else read all of it. Other values pass through."""
     if not _is_binary_file(value) or (hasattr(value, "seekable") and value.seekable()):
         return value
-    first_byte = value.read(1)  # the producer may take long to start, which says nothing about the format
+    # Wait for the first byte before starting the warning's timer, because the writer may just be slow to start.
+    first_byte = value.read(1)
     if not first_byte:
         raise MediaError(f"{PIPE_LOCATION}: it ended without any data", hints=["did the program that writes it fail?"])
     with warn_if_slow(log, UNSTREAMABLE_PIPE_WARNING):
@@ -135,7 +137,8 @@ def convert_pipe(value: Any) -> Any:
 
 def convert_memory_video(value: Any) -> Any:
     """Convert bytes, a binary file, `{"bytes", "path"}` or a decoder to a source. Other values pass through."""
-    value = getattr(value, "_hf_encoded", value)  # `datasets` attaches the cell to the decoder that it returns
+    # Hugging Face `datasets` keeps the original `{"bytes", "path"}` value on the decoders that it returns.
+    value = getattr(value, "_hf_encoded", value)
     if isinstance(value, Mapping) and "bytes" in value and value.keys() <= {"bytes", "path"}:
         if isinstance(value["bytes"], bytes | bytearray | memoryview):
             return EncodedVideo(bytes(value["bytes"]), value.get("path"))
@@ -161,7 +164,7 @@ def _read_whole(file: Any) -> EncodedVideo:
     try:
         position = file.tell()
         file.seek(0)
-    except (AttributeError, OSError):  # a pipe, or a response
+    except (AttributeError, OSError):  # the file cannot seek, like a pipe or an HTTP response
         with warn_if_slow(log, WHOLE_PIPE_WARNING):
             return EncodedVideo(file.read(), path, is_from_pipe=True)
     content = file.read()

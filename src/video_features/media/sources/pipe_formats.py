@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 SIGNATURE_BYTES = 12
 FIRST_PROBE_BYTES = 4096  # also enough for the header of a fragmented MP4 file
 MAX_PROBE_BYTES = 1 << 23
-# Formats that can be decoded from their first bytes on. Others have an index, or need checks that read them twice.
+# Matches the formats that can be decoded while they arrive. Other formats need seeking or a second pass.
 STREAMING_SIGNATURE = re.compile(
     rb"""\x1a\x45\xdf\xa3 | nut/ | FLV | OggS | YUV4MPEG2 | DKIF | RIFF.{4}WAVE | fLaC | ID3  # the first is Matroska
     | \x47[\x40\x41] | \0\0\0?\x01(?!ftyp)  # MPEG-TS; MPEG-PS, raw H.264 and HEVC
@@ -39,7 +39,10 @@ class PipeHead(NamedTuple):
 
 
 def read_pipe_head(file: Any, already_read: bytes) -> PipeHead:
-    """Read as much of a pipe as it takes to recognize its format. MJPEG loses the bytes before its first image."""
+    """Read enough of a pipe to detect whether its format can be decoded while it arrives.
+
+    The result includes the bytes that were read. For MJPEG, any bytes before the first image are dropped.
+    """
     head = already_read + _read_exactly(file, SIGNATURE_BYTES)
     if not STREAMING_SIGNATURE.match(head):
         head += _read_exactly(file, FIRST_PROBE_BYTES)
@@ -49,7 +52,8 @@ def read_pipe_head(file: Any, already_read: bytes) -> PipeHead:
         return PipeHead(head, can_stream=False)
     while len(head) < MAX_PROBE_BYTES:  # the stream may start in the middle of a packet
         name = "mjpeg" if MULTIPART_JPEG.match(head) else _probe_format(head)
-        if name in ("mjpeg", "mpjpeg") and JPEG_START in head:  # FFmpeg would wait for a megabyte to be sure
+        # Start exactly at an image. Otherwise, FFmpeg would read a megabyte before it recognizes the format.
+        if name in ("mjpeg", "mpjpeg") and JPEG_START in head:
             return PipeHead(head[head.index(JPEG_START) :], can_stream=True)
         if name in HEADERLESS_FORMATS:
             return PipeHead(head, can_stream=True)

@@ -51,7 +51,8 @@ MJPEG_STREAM_MESSAGE = LIVE_STREAM_MESSAGE.replace("-i URL", "-use_wallclock_as_
 def get_remote_size(url: str) -> int | None:
     """Return the size of a file in bytes. Raises MediaError if it does not exist.
 
-    Returns None if the server reports no size, or sends Retry-After: the wait is left to `open_remote`.
+    Returns None if the server reports no size, or asks to retry later with a Retry-After header. This function does not
+    wait for such a server; `open_remote` does.
     """
     fs, path = open_filesystem(url, error=MediaError)
     if is_http_url(url):
@@ -106,7 +107,7 @@ def _open_object(url: str, fs: Any, path: str, **options: Any) -> IO[bytes]:
 
 
 def _open_http(url: str, fs: Any, path: str, **options: Any) -> Any:
-    """Open a file that is read by range requests or, if the server has none, a temporary copy of it."""
+    """Open an HTTP URL for random access. If the server does not support range requests, download the file first."""
     info = _with_retries(url, partial(fs.info, path))
     if info.get("mimetype") == MJPEG_STREAM_TYPE:
         raise _url_error(url, MJPEG_STREAM_MESSAGE)
@@ -125,7 +126,7 @@ class InterruptibleFile:
     """Wraps an fsspec file so that Ctrl+C works while FFmpeg reads it.
 
     A KeyboardInterrupt cannot propagate through FFmpeg, which would continue or treat the file as truncated. So after
-    an interrupt, reads return end-of-file and `close` raises it.
+    an interrupt, `read` returns no more data, and `close` raises the KeyboardInterrupt.
     """
 
     def __init__(self, file: Any, read: Callable[[int], bytes] | None = None) -> None:
@@ -207,7 +208,8 @@ def _copy_response(url: str, fs: Any, path: str, copy: IO[bytes], limit: int) ->
     """Download a file into `copy`, replacing an earlier attempt. Raises MediaError beyond `limit` bytes."""
     copy.seek(0)
     copy.truncate()
-    with fs.open(path, "rb", block_size=0, size=1) as stream:  # the size only avoids another request
+    # The dummy size keeps fsspec from sending a request for the real size.
+    with fs.open(path, "rb", block_size=0, size=1) as stream:
         if any(name.lower().startswith("icy-") for name in stream.r.headers):  # internet radio
             raise _url_error(url, LIVE_STREAM_MESSAGE)
         while block := stream.read(BLOCK_BYTES):
@@ -265,7 +267,8 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
         return False, _describe_http_error(404)
     if isinstance(error, aiohttp.ClientResponseError):
         return is_retryable_status(error.status), _describe_response_error(error, url)
-    if isinstance(error, TimeoutError) or "Timeout" in type(error).__name__:  # before Python 3.11, asyncio has its own
+    # Before Python 3.11, `asyncio.TimeoutError` is not the built-in TimeoutError.
+    if isinstance(error, TimeoutError) or "Timeout" in type(error).__name__:
         return True, f"no response from {route} within {READ_TIMEOUT_SECONDS:g} s"
     if isinstance(error, aiohttp.ClientConnectorError):
         return is_temporary_dns_failure(error), _describe_connection_error(error, url)
@@ -308,7 +311,7 @@ def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) ->
     if is_dns_error and _describe_proxy(url).startswith(f"the proxy {error.host}"):
         return f"the proxy {error.host} cannot be found ({cause.strerror or format_exception(cause)})"
     if "Proxy" in type(error).__name__:
-        if isinstance(cause, ConnectionRefusedError):  # on Windows, `strerror` does not know the number
+        if isinstance(cause, ConnectionRefusedError):  # on Windows, `os.strerror` has no text for socket errors
             reason = "Connection refused"
         else:
             reason = os.strerror(cause.errno) if cause.errno else format_exception(cause)

@@ -22,7 +22,8 @@ class SourceHandle:
     and connections, and it lacks the decoder's threads.
 
     Args:
-        opened_from: What the source was opened from. If it is given, the handle owns the source and closes it.
+        opened_from: The path, URL or in-memory video that was passed to `open_source`. If it is given, closing the
+            handle also closes the source.
     """
 
     def __init__(self, source: MediaSource, opened_from: Source | None = None) -> None:
@@ -47,7 +48,8 @@ class SourceHandle:
     def get(self) -> MediaSource:
         """Return this process's source. Raises ValueError after `close`, and MediaError if it cannot be reopened."""
         self.check_open()
-        if self._pid != os.getpid() and self._origin is not None:  # a fork has its own copy of a video in memory
+        # After a fork, reopen the source. Without an origin, the video is in memory, and the inherited copy is used.
+        if self._pid != os.getpid() and self._origin is not None:
             self._source = None
         if self._source is None:
             self._source = self._reopen()
@@ -87,7 +89,7 @@ def _get_source_fps(source: MediaSource) -> float | None:
 
 
 def _find_origin(identity: Identity, opened_from: Source | None) -> Source | None:
-    """Return what another process can open, or None for a video in memory whose content is not at hand."""
+    """Return the path, URL or in-memory video from which another process can reopen a source, or None if unknown."""
     if identity.local_path is not None:
         return identity.address  # absolute, because the working directory may change
     if opened_from is not None or identity.resolved is None:

@@ -6,8 +6,8 @@
     shard.tar/clips/a.mp4   ArchiveMember, also if the archive is remote
     s3://bucket/a.mp4       RemoteFile
 
-`identify` resolves a path once, and stores the result in `Identity.resolved`, which travels with the task to the
-worker. The result says how to reach the content. The content itself may still change, which `read_version` detects.
+`identify` resolves each path once, and stores the result in `Identity.resolved`, so that workers need not resolve it
+again. A file may still change after that, which `read_version` detects.
 
 The functions at the end look up paths that have not been identified, such as the paths in saved metadata.
 """
@@ -50,7 +50,7 @@ class LocalFile:
     path: str
 
     def read_version(self) -> FileVersion:
-        """Return the file's current version. Raises OSError."""
+        """Return the file's current size, times and inode number. Raises OSError."""
         return FileVersion.from_status(os.stat(self.path))  # noqa: PTH116  # a Path takes longer than the system call
 
     def list_files(self) -> Sequence[Readable]:
@@ -152,9 +152,10 @@ def resolve_unpacked_path(location: str) -> ResolvedPath:
 
 
 def stat_source(path: str | Path) -> os.stat_result:
-    """Return the status of a file or folder, of a member's archive, or of a series' folder. Raises OSError.
+    """Return `os.stat` for a video's path. Raises OSError.
 
-    An archive is not opened, so a member counts as present for as long as its archive is.
+    For a numbered series of images, the result describes the folder. For a video in an archive, it describes the
+    archive, which is not opened to check that the video is in it.
     """
     member = split_member_path(str(path))
     if member is not None:
@@ -181,7 +182,7 @@ def source_exists(path: str | Path) -> bool:
 
 
 def source_or_member_exists(path: str) -> bool:
-    """Like `source_exists`, but look a member up in its archive."""
+    """Return whether a video exists. For a path into an archive, also check that the archive contains the video."""
     if not source_exists(path):
         return False
     member = split_member_path(path)

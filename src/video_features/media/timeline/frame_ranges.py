@@ -1,14 +1,14 @@
-"""Decides which frames belong to a time range: a `Video`, a row of a list or of `segments`, or a shot.
+"""Decides which frames belong to a time range, such as a user-defined segment or a detected shot.
 
-A frame belongs to the range in which it starts. A boundary that misses the start of a frame only by rounding counts as
-that start, so adjacent ranges share no frame and lose none:
+A frame belongs to the range in which it starts. A range boundary within a rounding error of a frame's start is snapped
+to that start, so each frame belongs to exactly one of two adjacent ranges:
 
     frames     | 26  | 27  | 28  | 29  | 30  | 31  | 32  |      frame 28 starts at 1.16783 s
     range                   [1.168                  )1.335
     position   BEFORE      INSIDE                  AFTER
 
-A frame that is already on screen when the range starts belongs to it if no frame starts in the range, or if it stays
-for at least a second, as a slide does.
+A frame that is already on screen when the range starts is also included in two cases: if no other frame starts in the
+range, or if the frame stays on screen for at least another second, as a presentation slide does.
 """
 
 from __future__ import annotations
@@ -22,31 +22,33 @@ from fractions import Fraction
 from .frame_rates import ConstantRate
 from .segments import Segment
 
-# Tables round times to milliseconds, and so does Matroska: half a millisecond each.
+# Annotation tables and Matroska files both round times to milliseconds. Each adds an error of up to 0.5 ms.
 ROUNDING_SECONDS = Fraction(1, 1000)
 # Frame numbers divided by 29.97, 23.976 or 59.94 instead of the exact NTSC rate are late by this fraction.
 NTSC_DRIFT = Fraction(1, 1_000_000)
 NTSC_BASES = (24, 30, 48, 60, 120, 240)  # each NTSC rate is one of these times 1000 / 1001
-# A frame that stays on screen this long after a range's start is content of the range, not the end of what came before.
+# A frame that starts before a range is included if it stays on screen for this long after the range starts.
 SLIDE_SECONDS = 1
 # A sampling rate within this relative tolerance counts as the video's own rate: 29.97 is 30000/1001, but 30 is not.
 SAME_RATE_TOLERANCE = Fraction(1, 10_000)
-# Stands for an open end in a `range` of ticks. The length of a range with two open ends must fit into 63 bits.
+# Used as infinity in a `range` of sampling ticks. It is small enough that `len(range(-n, n))` does not overflow.
 UNBOUNDED_TICKS = 1 << 61
 
-# How far `number / fps` may miss the start of frame `number` and still address it. A boundary may be almost one frame
-# early, or up to half a frame late. These limits are just under half of that, as an end may be a start plus a length.
+# By how many frames `number / fps` may miss the true start of frame `number`. `FrameRange` still selects the right
+# frame if a time is almost one frame early, or up to half a frame late. The limits are just under half of those
+# amounts, because an end time may be the sum of two converted values, a start and a length.
 MAX_FRAMES_EARLY = 0.45
 MAX_FRAMES_LATE = 0.24
-# A late time must also be explained by NTSC_DRIFT, the only drift that `FrameRange` tolerates. The factor 2 is a margin
-# that admits 29.97 and 59.94, but not 47.95, which drifts 40 times as fast.
+# `FrameRange` tolerates a late time only in proportion to NTSC_DRIFT, so the relative error is limited too. With the
+# margin of 2, the rates 29.97 and 59.94 pass this limit, but 47.95 does not: its error is 40 times as large.
 MAX_RELATIVE_LATENESS = 2 * NTSC_DRIFT
 
 
 def frame_number_to_seconds(number: Decimal, fps: Decimal) -> Decimal:
     """Return the start of a frame in seconds. A rounded NTSC rate, such as 23.98, stands for the exact rate.
 
-    The plain `number / fps` is returned if it addresses the same frame, because stored outputs are named by that time.
+    If dividing by the rounded rate selects the same frame, that time is returned instead of the exact time. The time is
+    part of output file names, and existing outputs must keep their names.
     """
     seconds = number / fps
     exact_fps = Decimal(1000 * round(fps)) / 1001
@@ -60,7 +62,10 @@ def frame_number_to_seconds(number: Decimal, fps: Decimal) -> Decimal:
 
 
 def intersect_segments(first: Segment, second: Segment) -> Segment | None:
-    """Return the intersection, or None if it is empty or only the rounding error between neighbors."""
+    """Return the intersection of two segments, or None if they overlap by no more than a rounding error.
+
+    A segment that lies entirely within the other segment is returned however short it is.
+    """
     start = max(first.start, second.start)
     end = min((segment.end for segment in (first, second) if segment.end is not None), default=None)
     is_nested = (start, end) in ((first.start, first.end), (second.start, second.end))
@@ -83,7 +88,7 @@ class FrameRange:
     def __init__(self, segment: Segment, fps: Fraction) -> None:
         self.segment = segment
         self._fps = fps
-        self._drift = 0 if fps.denominator == 1 else NTSC_DRIFT  # a whole frame rate has no rounded form
+        self._drift = 0 if fps.denominator == 1 else NTSC_DRIFT  # an integer frame rate has no rounding error
 
     def position(self, start: Fraction, end: Fraction) -> RangePosition:
         """Return the position of the frame that is displayed from `start` to `end` (seconds)."""
@@ -95,7 +100,10 @@ class FrameRange:
         return RangePosition.INSIDE if is_inside else RangePosition.AFTER
 
     def indices(self, count: int, start_of: Callable[[int], Fraction]) -> range:
-        """Return which of `count` frames are inside. `start_of(k)` is frame k's start; for `count`, the video's end."""
+        """Return the indices of the frames that lie in the range, in a video of `count` frames.
+
+        `start_of(k)` must return the start of frame k in seconds, and `start_of(count)` the end of the video.
+        """
 
         def position_of(index: int) -> RangePosition:
             return self.position(start_of(index), start_of(index + 1))
@@ -110,9 +118,10 @@ class FrameRange:
         return since if since and self._starts_before(since, start, end) else start
 
     def select_ticks(self, grid: ConstantRate) -> range:
-        """Return the ticks of a sampling grid that lie in the range.
+        """Return the indices of the sampling times (ticks) of `grid` that lie in the range.
 
-        At the video's own rate, ticks stand for frames, and boundaries snap to them in the same way.
+        If the grid has the video's own frame rate, each tick is a frame. The range's boundaries then get the same
+        rounding tolerance as in `position`.
         """
         is_native = abs(grid.fps - self._fps) <= SAME_RATE_TOLERANCE * self._fps
 

@@ -1,6 +1,7 @@
 """Selects the frames of a video at a constant rate.
 
-Times are exact fractions of a second, because one rounding error moves a frame that lies halfway between two ticks.
+Times are exact fractions of a second. With floats, a rounding error could change which frame is selected when a frame
+starts exactly halfway between two sampling times.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ MAX_DENOMINATOR = 1_001_000  # the limit with which FFmpeg parses a frame rate
 def as_fraction(number: float | Fraction) -> Fraction:
     """Return the fraction that FFmpeg reads for a number: 2997/100 for 29.97, 30000/1001 (NTSC) for 29.97002997.
 
-    A positive number stays positive even where FFmpeg reads 0: a damaged header may declare a duration of years.
+    Unlike in FFmpeg, a tiny number is not rounded to 0. Tiny rates arise if a damaged header declares a huge duration.
     """
     return Fraction(number).limit_denominator(MAX_DENOMINATOR) or Fraction(number)
 

@@ -69,7 +69,10 @@ class LiveVideoClock:
         return seconds
 
     def _time_stalled_frame(self, previous: Fraction, step: Fraction) -> Fraction:
-        """Once a stall is too long to be a burst of frames, count frames from its start at the usual rate."""
+        """Return the time of a frame whose timestamp has barely advanced.
+
+        A few such frames keep their timestamps. In a longer stall, frames are spaced by the recent average duration.
+        """
         if not self._stalled_frames:
             self._stall_start = previous
         self._stalled_frames += 1
@@ -102,7 +105,7 @@ class LiveVideoClock:
 
 
 class LiveAudioAligner(AudioAligner):
-    """Also removes forward jumps and stalls, as `LiveVideoClock` does, and reports each repair at once."""
+    """An `AudioAligner` that also repairs forward jumps and stalled timestamps, and warns as each fault occurs."""
 
     def __init__(self, location: str, faults: LiveFaults) -> None:
         super().__init__(location, end=None)
@@ -130,7 +133,7 @@ class LiveAudioAligner(AudioAligner):
         return shift
 
     def _continue_stall(self, seconds: Fraction, position: Fraction, length: Fraction) -> None:
-        """Count a chunk whose timestamp has not advanced. In a long stall, the clock follows the samples."""
+        """Handle a chunk whose timestamp has not advanced. In a long stall, time is derived from the sample count."""
         self.is_aligned = False
         was_long = self._stalled_seconds > CLOCK_RESET_SECONDS
         self._stalled_seconds += length

@@ -24,7 +24,7 @@ class Segment:
             raise SettingsError(f"a segment must start at 0 s or later and end after that, found {self.describe()}")
 
     def clamp_start(self, start: Fraction) -> Fraction:
-        """Return the time at which content that begins at `start` enters the segment."""
+        """Return the later of `start` and the segment's start. A segment from 0 s leaves negative times unchanged."""
         return max(self.start, start) if self.start else start
 
     def ends_by(self, seconds: Fraction) -> bool:

@@ -54,14 +54,17 @@ ScoredFrames = Sequence[FrameScores]
 
 
 def find_transitions(frames: ScoredFrames, threshold: float) -> list[Transition]:
-    """Return the transitions, with at least a frame before, between and after them."""
+    """Return the cuts and gradual transitions. Every shot around them has at least one frame."""
     transitions: list[Transition] = []
     _add_transitions(transitions, frames, range(len(frames)), threshold)
     return transitions
 
 
 def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within: range, threshold: float) -> None:
-    """Append a transition for each run of cut frames among `within`, or merge it into the previous transition."""
+    """Append a transition for each run of frames in the range `within` whose cut probability exceeds `threshold`.
+
+    A run that belongs to the same dissolve or blackout as the previous transition is merged into that transition.
+    """
     for is_cut, run in groupby(within, lambda index: frames[index].cut > threshold):
         indices = list(run)
         if not is_cut or indices[-1] == len(frames) - 1:
@@ -74,14 +77,17 @@ def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within
 
 
 def _expand_transition(frames: ScoredFrames, first: int, middle: int) -> Transition:
-    """Extend the cut frames [first, middle) over the transition's other frames, but never to the video's ends."""
+    """Extend the cut frames [first, middle) to the adjacent frames that are part of the same gradual transition.
+
+    The first and the last frame of the video are never included.
+    """
     stop = middle
     probability = max(frame.cut for frame in frames[first:middle])
     while first > 1 and frames[first - 1].within > TRANSITION_THRESHOLD:
         first -= 1
     while stop < len(frames) - 1 and frames[stop].within > TRANSITION_THRESHOLD:
         stop += 1
-    is_hard_cut = stop - first <= 1  # all frames belong to a shot
+    is_hard_cut = stop - first <= 1  # a hard cut has no transition frames, so its range is empty
     first = stop if is_hard_cut else max(first, 1)
     return Transition(first, middle, stop, probability)
 
@@ -106,14 +112,14 @@ def shots_from_transitions(
 
 
 class ShotTracker:
-    """Finds the shots of `shots_from_transitions` while `frames` still grows, as soon as no later frame can alter them.
+    """Detects shots incrementally while `frames` grows. A shot is reported once no later frame can change it.
 
     A calm frame is neither a cut nor part of a transition. A transition never extends across a calm frame, and merges
     with the next transition only within `MAX_BLACK_SECONDS`.
 
     Attributes:
         start_seconds: The start of the current shot.
-        settled_seconds: The current shot lasts at least until the end of the frame that starts here.
+        settled_seconds: The start of the latest frame that is certain to belong to the current shot.
     """
 
     def __init__(self, frames: ScoredFrames, threshold: float, *, drop_transitions: bool) -> None:
@@ -121,7 +127,7 @@ class ShotTracker:
         self._frames = frames
         self._threshold = threshold
         self._drop_transitions = drop_transitions
-        self._first = 0  # of the current shot
+        self._first = 0  # the index of the current shot's first frame
         self._calm = 0  # the latest calm frame; the frames before it have been searched
         self._pending: list[Transition] = []  # the latest transition, while it may still merge
 
@@ -179,7 +185,8 @@ def split_long_shot(shot: Shot, frames: ScoredFrames, seconds: float) -> list[Sh
         all_fit = all(stop - first == 1 or _duration(frames, first, stop) <= longest for first, stop in parts)
         if all_fit or count > max_count:
             break
-        count += 1 + count // 100  # a part is one frame too long; steps of 1 % keep the search short
+        # Rounding to frames made a part too long, so try more parts. Growing by 1 % keeps the search short.
+        count += 1 + count // 100
     shots = [Shot(first, stop) for first, stop in parts]
     shots[-1] = shot._replace(first=shots[-1].first)  # the last part keeps the shot's transition
     return shots

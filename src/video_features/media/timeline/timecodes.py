@@ -39,6 +39,7 @@ class Timecode(NamedTuple):
     def from_frames(cls, count: int, base: int, *, is_drop_frame: bool = False) -> Timecode:
         """Return the label of the frame that comes `count` frames after 00:00:00:00."""
         skipped = _skipped_labels(base) if is_drop_frame else 0
+        # Nine of every ten minutes skip labels. Count those minutes, and add their skipped labels to the frame count.
         ten_minute_blocks, rest = divmod(count, 600 * base - 9 * skipped)
         skipping_minutes = 9 * ten_minute_blocks + max(0, rest - skipped) // (60 * base - skipped)
         count += skipped * skipping_minutes

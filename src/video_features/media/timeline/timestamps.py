@@ -18,22 +18,26 @@ MIN_AUDIO_GAP_SECONDS = Fraction(1, 10)
 MAX_GAP_SECONDS = 3600  # a longer gap is a faulty timestamp
 MAX_AUDIO_OVERRUN_SECONDS = 1  # an audio timestamp that jumps further past the declared end is faulty
 FRAME_COUNT_TOLERANCE = 2  # a header that is off by this many frames still counts as right
-# A frame precedes a gap if it lasts more than LONG_HOLD_SECONDS and LONG_HOLD_RATIO times as long as the previous
-# frame, or more than MAX_HOLD_SECONDS.
+# The interval between two frames counts as a gap if it exceeds both LONG_HOLD_SECONDS and LONG_HOLD_RATIO times the
+# previous frame's duration. An interval of more than MAX_HOLD_SECONDS counts as a gap whatever the ratio.
 LONG_HOLD_SECONDS = Fraction(10)
 LONG_HOLD_RATIO = 10
 MAX_HOLD_SECONDS = Fraction(60)
 
 
 class GapFinder:
-    """Finds gaps between frames in display order. `is_gap(start, end)` can veto a gap, as the image may be still."""
+    """Finds gaps, where frames are missing, among frames in display order.
+
+    For each long interval, `is_gap(start, end)` may return False to indicate a still image instead of missing frames.
+    """
 
     def __init__(self, fps: Fraction, is_gap: Callable[[Fraction, Fraction], bool] = lambda start, end: True) -> None:
-        self.frame_duration = 1 / fps  # of the previous frame; set it, or call `frame_end` for every frame
+        # The previous frame's duration. Callers that do not call `frame_end` for every frame must update it.
+        self.frame_duration = 1 / fps
         self._is_gap = is_gap
 
     def frame_end(self, start: Fraction, following: Fraction) -> Fraction:
-        """Return when a frame ends: at the start of the following frame, or of the gap between them."""
+        """Return the end of the frame at `start`: the next frame's start (`following`), unless a gap comes first."""
         held = following - start
         is_long = held > min(MAX_HOLD_SECONDS, max(LONG_HOLD_SECONDS, LONG_HOLD_RATIO * self.frame_duration))
         if not is_long or not self._is_gap(start, following):
@@ -54,7 +58,11 @@ class VideoExtent:
 
     @property
     def seconds(self) -> Fraction:
-        """The total duration. MP4 with B-frames misreports the last frame's duration, so it is capped at the mean."""
+        """The total duration.
+
+        The last frame counts for at most the mean frame duration, because MP4 files with B-frames can declare too long
+        a duration for it.
+        """
         last = self.end - self.last_start
         if self.frames > 1:
             last = min(last, (self.last_start - self.start - self.gap_seconds) / (self.frames - 1))
@@ -83,7 +91,7 @@ class FrameTimes:
     def matches_header(self, count: int, fps: Fraction, total: int) -> bool:
         """Return whether a declared frame count and rate are accurate enough to spread `total` samples over them.
 
-        They may be off by at most two frames, and by less than half the interval between samples.
+        The declared length may be off by at most two frames, and by less than half the interval between samples.
         """
         declared_seconds = count / fps
         error_seconds = abs(self.end - self.starts[0] - declared_seconds)
@@ -91,7 +99,7 @@ class FrameTimes:
         return error_frames <= FRAME_COUNT_TOLERANCE and error_seconds * total * 2 < declared_seconds
 
     def extent(self, fps: Fraction) -> VideoExtent:
-        """Summarize the frames. `fps` supplies the duration of a first frame that precedes a gap."""
+        """Return the frame count, time span and total gap duration. `fps` gives the initial expected frame duration."""
         finder = GapFinder(fps)
         gaps = Fraction(0)
         for start, following in pairwise(self.starts):
@@ -234,7 +242,8 @@ class AudioAligner:
     _overlaps: TimestampFaults = field(default_factory=lambda: TimestampFaults("overlap"))
     _resets: TimestampFaults = field(default_factory=lambda: TimestampFaults("backward jump"))
     _clock_offset: Fraction = Fraction(0)
-    _is_late: bool = False  # an entire chunk was dropped; the next ones are late too until they catch up
+    # True after an overlapping chunk was dropped entirely. Trimming then continues until the overlap is gone.
+    _is_late: bool = False
 
     def shift(self, seconds: Fraction, step: Fraction | None, position: Fraction, length: Fraction) -> Fraction:
         """Return the silence to insert before a chunk or, if negative, the time to cut from its start.

@@ -29,7 +29,8 @@ class Window:
         step: Items from the start of one window to the start of the next, at least 1.
         tail: What to do with the items after the last full window: "drop" them, "pad" them by repeating the last
             item, or "cycle" through them (see `cycled`).
-        spare: The number of trailing items per window that the model ignores. The first window may lack them.
+        spare: The number of items at the end of each window that the model ignores. A video that is shorter than one
+            window by at most this many items still yields one window.
     """
 
     size: int = 1
@@ -65,6 +66,7 @@ class Window:
 
         The rule follows `form_iter_list` in v-iashin/video_features at 662ec51caf59.
         """
+        # The reference implementation drops a remainder of less than a fifth of a window.
         is_rest_negligible = items >= self.size and items % self.size < self.size / 5
         if self.tail != "cycle" or is_rest_negligible:
             return 0
@@ -119,6 +121,7 @@ class AudioWindow:
         """Return the number of windows over this many samples."""
         # The last sample at which a full window can start. With tail="all", a window can start at any sample.
         last_start = samples - (1 if self.tail == "all" else self.size)
+        # Count the windows that start by `last_start`. The 1/2 accounts for the rounding in `start`.
         full = math.ceil((last_start + Fraction(1, 2)) / (self.step_seconds * self.rate)) if last_start >= 0 else 0
         has_tail_window = self.tail != "drop" and self._has_new_frames(full, samples)
         return full + 1 if has_tail_window else full

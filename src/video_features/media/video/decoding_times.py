@@ -1,6 +1,6 @@
 """Presentation times for a stream that stores only decoding times, as in AVI or in a file remuxed from AVI.
 
-FFmpeg guesses the PTS of such packets. In truth, frames take the packets' times in display order:
+FFmpeg's guesses for the PTS of such packets are wrong. The n-th displayed frame should get the n-th packet's time:
 
     packet             I  P  B  B  B  P
     stored time        0  1  2  3  4  5
@@ -40,7 +40,7 @@ class DecodingTimes:
         self._follows_packets = self.uses_dts or (has_b_frames and codec in FREELY_REORDERED_CODECS)
         self._packets = deque[_Packet](maxlen=MAX_DELAYED_FRAMES)
         self._is_recording = self._follows_packets
-        self._delay: int | None = None  # by how many packets the decoder's output lags behind its input
+        self._delay: int | None = None  # how many packets the decoder's output lags behind its input
         self._last_number: int | None = None  # the number of the packet whose time the latest frame took
         self._last_ticks = -1  # the time of the latest frame, in a stream with packed B-frames
         self._packets_per_frame = 1  # 2 if each packet is a field
@@ -50,7 +50,8 @@ class DecodingTimes:
             return
         previous = self._packets[-1] if self._packets else None
         if pts is None or (previous is not None and pts <= previous.pts and not self.uses_dts):
-            self._is_recording = False  # the PTS are real, or missing
+            # Missing PTS cannot be corrected. Out-of-order PTS are real presentation times, which need no correction.
+            self._is_recording = False
         else:
             self._packets.append(_Packet(0 if previous is None else previous.number + 1, pts, dts))
 
@@ -83,15 +84,17 @@ class DecodingTimes:
     def _take_packet(self, pts: int | None, dts: int | None) -> _Packet | None:
         """Return the packet whose stored time belongs to the next frame, or None if that packet is unknown.
 
-        The packet lies a constant delay before the packet that was decoded last. Counting frames instead would go wrong
-        after a packet that yields no frame.
+        The decoder's output lags by a constant number of packets, so count back from the packet that was decoded last.
+        Counting frames from the start would go wrong after a packet that yields no frame.
         """
         latest = self._find_by_dts(dts)
         if latest is None and not self._is_recording:
-            # The recorded packets are used up. Stopping sooner would make the times depend on the number of threads.
+            # The decoder has passed the last recorded packet, so stop correcting. Stopping as soon as recording ends
+            # would make the times depend on the number of decoder threads, each of which delays the output.
             self._follows_packets = False
             return None
-        if self._last_number is None:  # the first frame keeps its own packet, and reveals the delay
+        # The first frame gets the time of its own packet. Use this frame to measure the decoder's delay.
+        if self._last_number is None:
             number = next((packet.number for packet in self._packets if packet.pts == pts), None)
             if number is None:
                 return None

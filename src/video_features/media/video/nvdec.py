@@ -82,10 +82,11 @@ def create_gpu_context(gpu: int, container: Container, stream: Any) -> Any:
     """Return a PyAV codec context that decodes the stream on the GPU with this index."""
     import torch
 
-    # FFmpeg uses the CUDA context that is current in this thread. Make it PyTorch's, so that both see the same memory.
+    # FFmpeg uses this thread's current CUDA context. Activate PyTorch's context, so that both can share GPU memory.
     hardware = HWAccel("cuda", gpu, True, {"primary_ctx": "0", "current_ctx": "1"}, is_hw_owned=True)
     context: Any
     with torch.cuda.device(gpu):
+        # Makes PyTorch create and activate its CUDA context.
         torch.zeros(1, device="cuda")
         if stream.codec_context.codec.canonical_name == "av1":  # a container would pick dav1d, which is CPU-only
             context = CodecContext.create("av1", "r", hardware)

@@ -1,4 +1,4 @@
-"""The timing that a file declares for its video, and how the real frames differ: in rate, count, duration and gaps."""
+"""Reads a video stream's declared frame rate, frame count and duration, and checks them against the real frames."""
 
 from __future__ import annotations
 
@@ -28,17 +28,18 @@ log = logging.getLogger(__name__)
 
 # For these formats FFmpeg derives the end from the timestamps or from the frame rate.
 FORMATS_WITHOUT_DECLARED_END = {"avi", "mpeg", "mpegts"}
-MIN_CLOCK_RATE = 1000  # FFmpeg may report a tick rate from this value up as the frame rate
+MIN_CLOCK_RATE = 1000  # a reported frame rate this high may really be the inverse of the time base
 RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal
 MAX_FPS_RATIO = Fraction(5, 4)  # warn if the real frame rate exceeds the declared one by this factor
-MAX_FRAME_COUNT_ERROR = Fraction(2, 100)  # the declared rate is corrected if it mispredicts the frame count by more
+# The declared rate is corrected if rate × duration differs from the real frame count by more than this fraction.
+MAX_FRAME_COUNT_ERROR = Fraction(2, 100)
 MAX_HIDDEN_PACKET_SHARE = Fraction(1, 10)  # warn if a larger share of the packets produces no frame
 MAX_IMAGES_IN_PHOTO = 3  # a JPEG file may also hold a gain map, a depth map or a second view
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
 
 
 class VideoTrackMetadata(FileTrack[Frame]):
-    """The half of `VideoFileTrack` that needs no decoding."""
+    """The base class of `VideoFileTrack`, with the properties that are available without decoding any frames."""
 
     kind = "video"
     sample_noun = "frame"
@@ -67,7 +68,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     @property
     def packets_per_frame(self) -> Fraction:
-        """The average, which exceeds 1 if the two fields of a frame can be separate packets."""
+        """The average number of packets per frame. It exceeds 1 if interlaced fields are stored as separate packets."""
         return Fraction(1) if self.fields is None else self.fields.packets_per_frame
 
     @property
@@ -118,12 +119,13 @@ class VideoTrackMetadata(FileTrack[Frame]):
     def _indexed_end(self) -> Fraction | None:
         """The end of an MP4's last frame in seconds, read from the packets after the last keyframe.
 
-        The header's duration refers to decoding times. With B-frames, presentation times differ, by many seconds in a
-        slideshow. None if the header is right, or if the last packet is missing.
+        The duration in the header is based on decoding times. With B-frames, the last presentation time can differ from
+        it, in a slideshow by many seconds. None if the header can be trusted, or if the last packet is missing.
         """
         is_reordered = self.container.format == MP4 and self.stream.codec_context.has_b_frames
         is_header_unreliable = is_reordered or self.index_summary is not None
-        is_index_complete = self.stream.frames or self.index_summary  # else the index grows as the file is read
+        # The index of a fragmented file may be incomplete until the entire file has been read.
+        is_index_complete = self.stream.frames or self.index_summary
         if is_header_unreliable and is_index_complete and len(self.stream.index_entries):
             return self._read_end_of_last_gop()
         return None
@@ -206,6 +208,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     def check_header(self, extent: VideoExtent, *, packets: int) -> None:
         """Correct the frame rate, and warn if the header contradicts the frames decoded from `packets` packets."""
+        # The declared rate is accepted if it fits the duration either without or with the gaps.
         durations = [extent.seconds_without_gaps, extent.seconds] if self.gaps.may_exist else [extent.seconds]
         if durations[0] <= 0:
             return
@@ -222,8 +225,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
     def _list_header_mismatches(self, extent: VideoExtent, declared_fps: Fraction) -> list[str]:
         """Describe how the declared rate, frame count and duration differ from the real frames."""
         mismatches = []
-        # Without a declared end, the rate was only FFmpeg's guess. Variable rates are often declared slightly wrong,
-        # and too high for recordings that drop duplicate frames.
+        # Report only a rate that is declared far too low. Variable rates are often declared slightly wrong, or too high
+        # if the recorder drops duplicate frames. If the file declares no end, the rate was only FFmpeg's guess.
         if self.fps > declared_fps * MAX_FPS_RATIO and self.end_seconds is not None:
             mismatches.append(f"{float(declared_fps):.6g} frames per second, but the average is {float(self.fps):.6g}")
         count = self._declared_frames
@@ -262,7 +265,10 @@ class MissingFrameDetector:
         self._container = container
 
     def has_gap(self, start: Fraction, end: Fraction) -> bool:
-        """Return whether frames are missing between two times. If the audio continues, the image is merely still."""
+        """Return whether a long interval between two frames is a gap in the recording.
+
+        If the audio plays throughout the interval, the video is assumed to show a still image instead.
+        """
         return not any(
             first <= start + MAX_AUDIO_PAUSE_SECONDS and end - MAX_AUDIO_PAUSE_SECONDS <= last
             for first, last in self._audio_ranges
@@ -304,10 +310,11 @@ def _add_to_audio_runs(runs: list[list[int]], pts: int, time_base: Fraction) -> 
 def _lacks_frame_rate(container: Container, stream: Any) -> bool:
     """Return True for concatenated images, such as MJPEG, and for raw H.264 or HEVC without timing information."""
     if container.format in ("h264", "hevc"):
-        has_parameters = stream.codec_context.width > 0  # not if the first keyframe comes late
+        # The width and the rate are unknown if FFmpeg has not seen a keyframe yet.
+        has_parameters = stream.codec_context.width > 0
         return has_parameters and not stream.codec_context.framerate
     is_image_format = container.format.endswith(("_pipe", "mjpeg", "mpjpeg"))
-    if not is_image_format or container.format in ("gif_pipe", "webp_pipe"):  # animations time their frames
+    if not is_image_format or container.format in ("gif_pipe", "webp_pipe"):  # GIF and WebP store frame durations
         return False
     if container.is_live or container.identity.is_stills:
         return True
@@ -322,7 +329,10 @@ def _lacks_frame_rate(container: Container, stream: Any) -> bool:
 
 
 def _declared_fps(stream: Any) -> Fraction:
-    """Return the declared or guessed frame rate. For DV and one-frame transport streams, FFmpeg gives the tick rate."""
+    """Return the declared or guessed frame rate.
+
+    For DV and single-frame transport streams, FFmpeg may report 1 / time_base as the rate, and that value is skipped.
+    """
     rates = [rate for rate in (stream.average_rate, stream.guessed_rate, stream.codec_context.framerate) if rate]
     if len(rates) > 1 and rates[0] == rates[1]:
         return Fraction(rates[0])

@@ -32,7 +32,8 @@ if TYPE_CHECKING:
     from av.packet import Packet
     from av.video.frame import VideoFrame
 
-MAX_DECODER_PIXELS = 300_000_000  # across all frames that are decoded at once; half a gigabyte at 8 bits
+# The limit for the pixels of all frames that are decoded in parallel, which is about 0.5 GB at 8 bits.
+MAX_DECODER_PIXELS = 300_000_000
 MAX_FFMPEG_THREADS = 16  # FFmpeg's own limit for the automatic thread count
 
 
@@ -61,7 +62,11 @@ class VideoFileTrack(VideoTrackMetadata):
 
     @property
     def needs_every_frame(self) -> bool:
-        """True if no packet may be skipped: deinterlacing uses neighbors, and WebM alpha has keyframes of its own."""
+        """True if no packet may be skipped.
+
+        Deinterlacing needs the neighbors of each frame, and the keyframes of a WebM alpha channel need not coincide
+        with the video's keyframes.
+        """
         return self.options.deinterlace or self._converter.needs_alpha_decoder
 
     @cached_property
@@ -73,7 +78,7 @@ class VideoFileTrack(VideoTrackMetadata):
         return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[VideoFrame]:
-        """Decode a packet, and keep the facts about it that its frame will need."""
+        """Decode a packet. Record its timestamps and flags, because the decoder may return its frame much later."""
         if packet.size:
             self._packet_count += 1
             if self.decodes_all_packets:
@@ -82,7 +87,7 @@ class VideoFileTrack(VideoTrackMetadata):
                 self._keyframe_pts.append(packet.pts)
             if not packet.is_discard:
                 self._last_duration = packet.duration or 0
-            if packet.is_corrupt and self.codec == "hevc":  # FFmpeg's HEVC decoder does not mark its frames
+            if packet.is_corrupt and self.codec == "hevc":  # FFmpeg's HEVC decoder does not flag corrupt frames
                 self._incomplete.add(packet.pts)
         elif is_repeat_packet(packet):  # the decoder would treat it as the end of the stream
             start = packet.dts if packet.pts is None else packet.pts
@@ -135,7 +140,10 @@ class VideoFileTrack(VideoTrackMetadata):
         return Frame(start, end, pixels, size, is_damaged=is_damaged, is_keyframe=is_keyframe)
 
     def _check_end(self, start: Fraction, end: Fraction) -> None:
-        """Reject an hour-long frame that overruns the declared end: resampling would repeat it thousands of times."""
+        """Raise MediaError for a frame that lasts over an hour, unless the declared duration confirms its end.
+
+        Sampling at a fixed rate would otherwise repeat the frame thousands of times.
+        """
         declared = None if self.container.format in FORMATS_WITHOUT_DECLARED_END else self.end_seconds
         if declared is None or end > declared + MAX_MISSING_SECONDS:
             raise MediaError(
@@ -174,6 +182,6 @@ def _limit_decoder_threads(context: Any) -> None:
     cpus = 1 if is_user_worker() else available_cpus()
     threads = min(max_by_memory, cpus + 1)
     default_threads = min(MAX_FFMPEG_THREADS, (os.cpu_count() or 1) + 1)
-    is_in_use = context.is_open  # by a track of this stream with other options
+    is_in_use = context.is_open  # another track may already be decoding this stream
     if threads < default_threads and not is_in_use:
         context.thread_count = max(1, threads)
