@@ -300,3 +300,21 @@ def test_columns_of_segments_need_a_list():
     model = make_model(lambda self, video: len(video.columns["question"]))
     assert "as the list of videos" in extract_all("v/c.mp4", model, segments="parts.csv")[0].reason
     assert list_values(extract_all(vf.read_list("parts.csv"), model)) == [3, 5]
+
+
+def test_name_counts_once_it_is_read():
+    model = make_model(lambda self, video: ord(video.name))
+    assert list_values(extract_all("v/a.mp4", model)) == [ord("a")]
+    Path("v").rename("w")
+    assert [outcome.status for outcome in extract_all("w/a.mp4", model)] == ["skipped"]
+    Path("w/a.mp4").rename("w/z.mp4")
+    assert list_values(extract_all("w/z.mp4", model)) == [ord("z")]
+
+
+def test_path_counts_once_it_is_read():
+    model = make_model(lambda self, video: ord(Path(video.path).parent.name))
+    assert list_values(extract_all("v/a.mp4", model)) == [ord("v")]
+    assert [outcome.status for outcome in extract_all(Path("v/a.mp4").absolute(), model)] == ["skipped"]
+    Path("v").rename("w")
+    assert "the model reads its path" in extract_all("w/a.mp4", model)[0].reason
+    assert list_values(extract_all("w/a.mp4", model, overwrite=True)) == [ord("w")]

@@ -70,6 +70,7 @@ class VideoReader:
         box: Sequence[int] | None = None,
         opened_from: Source | None = None,
         on_sample: Callable[[Track, Any], object] = _ignore_sample,
+        on_file_property: Callable[[str], object] | None = None,
     ) -> None:
         self.columns = columns
         self._handle = SourceHandle(source, opened_from)
@@ -79,6 +80,8 @@ class VideoReader:
         self._channels = channels
         self._box = None if box is None else Box(*box)
         self._on_sample = on_sample
+        self._file_properties = {"path": source.identity.address, "name": source.identity.name}
+        self._on_file_property = on_file_property
         self._iteration: Generator[RGB, None, None] | None = None
         self._iteration_pid = 0  # the process that began the iteration
 
@@ -102,6 +105,16 @@ class VideoReader:
         """Close the video. The frames that it has returned remain valid."""
         self._end_iteration()
         self._handle.close()
+
+    @property
+    def path(self) -> str:
+        """The absolute path, or the URL without credentials. A video in memory has a digest instead."""
+        return self._read_file_property("path")
+
+    @property
+    def name(self) -> str:
+        """The file name without its suffix: `a` for `videos/a.mp4`."""
+        return self._read_file_property("name")
 
     @property
     def num_frames(self) -> int:
@@ -345,6 +358,12 @@ class VideoReader:
             return  # measuring the track's duration could mean decoding all of it
         start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
         self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * bytes_per_second))
+
+    def _read_file_property(self, name: str) -> str:
+        """Report the access, because the outputs of a model that reads the path or the name depend on that value."""
+        if self._on_file_property is not None:
+            self._on_file_property(name)
+        return self._file_properties[name]
 
     def _end_iteration(self) -> None:
         if self._iteration is not None and self._iteration_pid == os.getpid():

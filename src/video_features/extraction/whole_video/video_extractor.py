@@ -165,6 +165,7 @@ class VideoExtractor(Extractor):
             channels=get_shared(self.settings, "channels"),
             box=get_shared(self.settings, "box"),
             on_sample=on_sample,
+            on_file_property=columns.note_file_property,
         )
 
     def can_read_ahead(self, input_parts: list[object]) -> bool:
