@@ -210,7 +210,7 @@ def extract(
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
-        dtype: The data type of the stored values. `Features.embeddings` is always float32.
+        dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
         recursive: Whether a folder stands for all videos in it and in its subfolders.
         source_fps: The frame rate of arrays and folders of images.
         output: The folder or URL to save to. By default, nothing is saved.
@@ -367,7 +367,7 @@ def load(
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
-        dtype: The data type of the stored values. `Features.embeddings` is always float32.
+        dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         **settings: Any other setting of the feature.

@@ -22,7 +22,7 @@ from ..storage import Storage
 from ..storage.paths.locations import display_location
 from .file_names import ExtraFiles, OutputPaths
 from .formats import BundleFormat, Format
-from .provenance import OutputMetadata
+from .provenance import OWN_CODE_RUNTIME, OutputMetadata
 from .readers.layouts.array_files import (
     NPY_HEADER_BYTES,
     load_array_files,
@@ -133,7 +133,8 @@ def check_array_file(storage: Storage, name: str, format: Format, size: int, sha
 
 
 def check_finite(features: Features, location: str) -> None:
-    """Check that no value is NaN or infinite, as extraction never saves such values."""
+    """Check that no value is NaN or infinite, as extraction never saves such values. A `VideoModel` may save NaN."""
+    allows_nan = OWN_CODE_RUNTIME in features.record.get("runtime", {}).values()
     arrays = [*features.values.values(), *(features.scales or {}).values()]
     if features.record.get("weights"):  # the reference tool saves neither weights nor all timestamps
         arrays += [features.start_seconds, features.end_seconds]
@@ -142,7 +143,9 @@ def check_finite(features: Features, location: str) -> None:
         if numbers.dtype.kind != "f":
             continue
         for start in range(0, numbers.size, FINITE_CHECK_BLOCK_SIZE):
-            if not np.isfinite(numbers[start : start + FINITE_CHECK_BLOCK_SIZE]).all():
+            block = numbers[start : start + FINITE_CHECK_BLOCK_SIZE]
+            is_invalid = np.isinf(block) if allows_nan else ~np.isfinite(block)
+            if is_invalid.any():
                 raise DamagedError.at(location, "the features contain NaN or infinity")
 
 

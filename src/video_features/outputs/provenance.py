@@ -43,6 +43,7 @@ RECORDED_LIBRARIES = (
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
+    "has_time_axis",
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
@@ -260,6 +261,8 @@ class SourceMetadata:
         relative_path: The path from the folder of the output, with forward slashes, for when both move together.
         former_paths: Where the source was before it was moved or renamed, oldest first.
         columns: The digests of the cells that a `VideoModel` has read from the video's row.
+        has_time_axis: False if a `VideoModel` returned one result without times, to which axis 0 was added.
+            None for other models, and in legacy metadata.
     """
 
     path: str
@@ -283,6 +286,7 @@ class SourceMetadata:
     relative_path: str | None = None
     former_paths: list[str] | None = None
     columns: dict[str, str] | None = None
+    has_time_axis: bool | None = None
 
     @property
     def is_local(self) -> bool:
@@ -385,7 +389,17 @@ class OutputMetadata:
     def may_vary_in_shape(self) -> bool:
         """Whether the model's own code chooses the shapes, or a grid may follow each video's aspect ratio."""
         has_grid = any(len(shape) > 2 for shape in self.shapes.values())
-        return has_grid or bool(self.provenance.signatures) or OWN_CODE_RUNTIME in self.runtime.values()
+        return has_grid or self.is_from_own_model
+
+    @property
+    def is_from_own_model(self) -> bool:
+        """Whether a user's model chose the keys, shapes and types of the arrays, which may be integers."""
+        return bool(self.provenance.signatures) or self.is_from_video_model
+
+    @property
+    def is_from_video_model(self) -> bool:
+        """Whether a `VideoModel` computed the arrays. Only then does NaN mean "not measured" instead of damage."""
+        return OWN_CODE_RUNTIME in self.runtime.values()
 
     def updated(self, source: SourceMetadata, linked: Provenance) -> OutputMetadata:
         """Return this metadata with another source, and with the `counts_as` of a matching run or output."""

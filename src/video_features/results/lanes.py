@@ -57,7 +57,7 @@ class Lane:
     Attributes:
         key: The array's key, such as `clip` or `rgb`, or the name of a quality measure.
         edges: (M + 1,) bin edges.
-        colors: (M, 3) RGB, similar for similar embeddings. None for a lane of curves.
+        colors: (M, 3) RGB, similar for similar embeddings, and black for NaN. None for a lane of curves.
         curves: `{label: (M,)}` class probabilities, the mean flow magnitude, or a quality measure.
         unit: The unit of the curves, such as `probability` or `pixels`.
         layers: For shots, sentences, segments, and windows with overlaps or gaps: layers of (n, 2) time ranges, which
@@ -167,7 +167,9 @@ class LaneBuilder:
                 if key not in palettes:
                     sample = self._get_unit_vectors(key, sample_evenly(len(values), PALETTE_SAMPLE_SIZE))
                     palettes[key] = Palette(sample, compute_principal_axes(sample, 3))
-                colors = palettes[key].colorize(self._get_unit_vectors(key, _get_middle_steps(bounds)))
+                vectors = to_vectors(self._features, key, _get_middle_steps(bounds))
+                colors = palettes[key].colorize(l2_normalize(vectors))
+                colors[np.isnan(vectors).any(axis=1)] = 0
                 yield Lane(key, self._edges[bounds], colors)
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 

@@ -75,6 +75,8 @@ def to_vectors(features: FeaturesLike, key: str, steps: npt.NDArray[np.intp] | s
     """Return time steps as dequantized float32 (n, D). Tokens, crops or layers, (N, …, D), are mean-pooled."""
     array = features.values.view(key) if isinstance(features.values, LazyArrays) else features.values[key]
     values = np.asarray(array[steps], np.float32)
+    if 0 in values.shape[1:]:  # there is nothing to average, as in a video without detections
+        return np.full((len(values), get_vector_dim(values.shape)), np.nan, np.float32)
     if values.ndim > 2:
         values = values.mean(axis=tuple(range(1, values.ndim - 1)))
     values = values.reshape(len(values), get_vector_dim(values.shape))

@@ -34,6 +34,8 @@ def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, flo
     coordinates = np.stack([snapshot.sketches[entry].coordinates[step] for entry, step in sample])
     colors = snapshot.palette.colorize_components(coordinates)
     for (entry, step), (x, y, _), color in zip(sample, coordinates.tolist(), colors, strict=True):
+        if not entry.is_measured[step]:
+            continue
         seconds = round(entry.get_frame_seconds(step), 3)
         yield entry.video.id, seconds, round(x, 6), round(y, 6), f"#{color.tobytes().hex()}"
 
@@ -42,6 +44,7 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
     """Yield all runs of consecutive time steps inside a rectangle of the map, including unplotted steps."""
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
+        is_inside &= entry.is_measured
         boundaries = np.flatnonzero(np.diff(is_inside, prepend=False, append=False))  # entering and leaving alternate
         for first, stop in boundaries.reshape(-1, 2).tolist():
             yield SearchHit.from_steps(entry, first, stop - 1, (first + stop) // 2)

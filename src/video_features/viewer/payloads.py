@@ -151,8 +151,7 @@ class ViewerApi:
         palettes = self._palettes[item.space]
         snapshot = self._watcher.get_index(item.space).snapshot
         if snapshot:
-            first_key = next(iter(item.metadata.shapes))
-            palettes[first_key] = snapshot.palette
+            palettes[item.searched_key] = snapshot.palette
         return palettes
 
     def values(self, feature_id: int, seconds: float) -> list[JsonObject]:
@@ -165,7 +164,7 @@ class ViewerApi:
         item = self.contents.get_features(feature_id)
         if not item.is_searchable:
             raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
-        edges, matrix = item.lanes.compute_similarity(next(iter(item.features.values)), MAX_SIMILARITY_SIZE)
+        edges, matrix = item.lanes.compute_similarity(item.searched_key, MAX_SIMILARITY_SIZE)
         low = float(matrix.min())
         levels = np.rint(255 * ((matrix - low) / max(1 - low, 1e-6)).clip(0, 1))
         return {"edges": _to_list(edges), "low": low, "alike": _to_base64(levels.astype(np.uint8))}

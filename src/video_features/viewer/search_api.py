@@ -127,9 +127,10 @@ class SearchApi:
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
         start, end = float(params["start"]), float(params["end"])
+        features = item.select_searched(item.features)
         if start == end:
-            return _embed_frame_query(item.features, start)
-        return queries.embed_span_query([item.features], start, end), []
+            return _embed_frame_query(features, start)
+        return queries.embed_span_query([features], start, end), []
 
 
 def _class_results_payload(

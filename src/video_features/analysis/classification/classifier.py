@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
@@ -27,6 +28,8 @@ from .base import Method, Parameters, Probabilities
 from .labels import Per, Samples, Steps, load_steps
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
+
+log = logging.getLogger(__name__)
 
 METHODS: dict[str, type[Method]] = {"linear": LinearProbe, "knn": NearestNeighbors}
 HEADER_KEY = "video_features.classifier"
@@ -131,6 +134,9 @@ def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smoot
 
 def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: float) -> Iterator[SegmentRow]:
     """Yield one row for each run of consecutive time steps that have the same class after smoothing."""
+    if not output.count_measured(classifier.key):
+        log.warning("%s: no prediction, because every time step of %s has NaN", output.source, classifier.key)
+        return
     steps = load_steps(output, classifier.key, classifier.per)
     probabilities = classifier.method.predict(classifier.parameters, steps.vectors, len(classifier.classes))
     best = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)

@@ -196,7 +196,7 @@ def _check_labels(labels: Labels, label_column: str) -> None:
 
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
     """Load an output's time steps or, per video, their mean weighted by duration."""
-    features = output.load()
+    features = output.load_measured(key)
     vectors = read_vectors(output, features, key)
     starts, ends = features.start_seconds, features.end_seconds
     if per == "video":
@@ -227,7 +227,7 @@ def collect_samples(
     classes: list[str] = []
     groups: list[str] = []
     used: set[tuple[str, LabeledRange]] = set()
-    outputs = [output for output in feature_set.videos if labels.get_ranges(output)]
+    outputs = [output for output in feature_set.videos if labels.get_ranges(output) and output.count_measured(key)]
     for output in with_progress_bar(outputs, f"reading {name}", progress):
         video = output.source
         ranges = labels.get_ranges(output)
@@ -235,7 +235,7 @@ def collect_samples(
             step_vectors = load_steps(output, key, per).vectors
             covering = [(0, tuple(ranges))]
         else:
-            features = output.load()
+            features = output.load_measured(key)
             step_vectors = read_vectors(output, features, key)
             covering = _find_covering_ranges(features, ranges)
         for _, step_ranges in covering:
@@ -246,6 +246,7 @@ def collect_samples(
         groups += [labels.groups[video]] * len(pairs)
 
     warnings = list(_iter_unused_range_warnings(name, outputs, labels, used))
+    warnings += feature_set.describe_unmeasured(key)
     videos = frozenset(output.source for output in outputs)
     return Samples(name, feature_set, key, np.concatenate(vectors), np.array(classes, str), groups, videos, warnings)
 

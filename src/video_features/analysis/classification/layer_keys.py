@@ -42,9 +42,16 @@ def get_array_key(output: SavedOutput, key: str) -> str:
     return key if key in output.metadata.shapes else list_layers(output)[key].array_key
 
 
+def select_array(output: SavedOutput, features: Features, key: str) -> Features:
+    """Return an output's `features` with only the array or the layer that `key` names."""
+    if key in output.metadata.shapes:
+        return replace(features, values={key: features.values[key]})
+    array_key, axis, position = list_layers(output)[key]
+    return replace(features, values={array_key: np.moveaxis(features.values[array_key], axis, 0)[position]})
+
+
 def read_vectors(output: SavedOutput, features: Features, key: str) -> Vectors:
     """Return an array or a layer of an output's loaded `features` as (N, D)."""
     if key not in output.metadata.shapes:
-        key, axis, position = list_layers(output)[key]
-        features = replace(features, values={key: np.moveaxis(features.values[key], axis, 0)[position]})
-    return np.concatenate([*output.iter_vectors(key, features)])
+        features = select_array(output, features, key)
+    return np.concatenate([*output.iter_vectors(get_array_key(output, key), features)])

@@ -19,7 +19,7 @@ from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
+from ...outputs.readers.feature_set import FeatureSet, describe_default_key, get_single_feature_set
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
 from ...results.vectors import Vectors
@@ -71,7 +71,7 @@ def find_duplicates(
         prefer: Folders of video files, in order of priority. Their videos are kept rather than copies elsewhere.
         share: Fraction of a video that must match, in order, for it to count as a duplicate.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folder has several.
-        key: The array to use if the feature has several. By default, the first.
+        key: The array to use if the feature has several. By default, the first embedding.
         with_flat: Also compare blank content (solid colors, silence). Otherwise the model is loaded to recognize it.
         output: Folder or URL for the pair table and the keep list. Requires `threshold`.
         format: Format of the pair table: `csv` or `parquet`.
@@ -134,13 +134,17 @@ def find_duplicates_in(
 ) -> Duplicates:
     """Like `find_duplicates`, for outputs that are already listed. The warnings are returned, but not logged."""
     check_same_embedding_space(feature_set)
+    is_default_key = key is None
     key = feature_set.resolve_key(key)
     others = against.videos if against else ()
     warnings = check_comparable_sets(feature_set, against, key) if against else []
+    if is_default_key:
+        warnings += describe_default_key(feature_set.videos[0], key)
     ranks = _rank_by_folder(feature_set.videos, prefer)
     blanks = _get_blank_embeddings(feature_set, key, warnings, with_flat=with_flat)
     both = replace(feature_set, videos=[*feature_set.videos, *others])
     vectors, videos = store_embeddings(both, key, blanks, progress=progress, ranks=ranks)
+    warnings += both.describe_unmeasured(key)
     warnings += _describe_omissions(feature_set, against, videos)
     by_shot = all(video.metadata.provenance.settings.get("per") for video in both.videos)
     if by_shot:

@@ -9,10 +9,10 @@ from statistics import median
 from typing import Any
 
 from ...errors import SettingsError, pluralize
-from ...messages import Hint, Message, either
+from ...messages import Hint, either
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
-from ...outputs.readers.feature_set import FeatureSet
+from ...outputs.readers.feature_set import FeatureSet, describe_default_key
 from ...storage.paths.locations import display_location
 from .standards import Standard, match_standard
 
@@ -50,8 +50,8 @@ class SetMetadata:
 
     @classmethod
     def from_feature_set(cls, feature_set: FeatureSet, requested_key: str | None) -> SetMetadata:
-        sidecars = [video.metadata for video in feature_set.videos]
         key = feature_set.resolve_key(requested_key)
+        sidecars = [video.metadata for video in feature_set.drop_unmeasured(key).videos]
         distinct: dict[str, Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}
         for sidecar in sidecars:
@@ -82,8 +82,9 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
         yield "the outputs have no metadata, so weights and settings were not checked"
     if len(shapes[key]) > 2:
         yield f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last"
-    if is_default_key and len(shapes) > 1:
-        yield Message("using {} out of {}", key, " and ".join(shapes), hints=[Hint("choose another with {key}")])
+    if is_default_key:
+        yield from describe_default_key(feature_set.videos[0], key)
+    yield from feature_set.describe_unmeasured(key)
 
 
 def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:

@@ -74,7 +74,7 @@ def compare(
         metrics: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
             `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. The default suits the feature.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folders share several.
-        key: The array to use if the feature has several, such as `flow`. By default, the first.
+        key: The array to use if the feature has several, such as `flow`. By default, the first embedding.
         texts: The prompt or caption of each video: a mapping, or a file with the columns `video` and `text`.
         output: An `.npz` file to write the reference statistics to. It can be passed as `reference` later.
         sample_rows: Maximum number of embeddings per set for `kd`, `kad`, `prdc`, `fad_inf` and `inception_score`.

@@ -32,7 +32,7 @@ class TemporalConsistency(PerVideoMetric):
             to_first = vectors[1:] @ first
             total += to_previous.clip(0).sum() + to_first.clip(0).sum()
             previous = vectors[-1:]
-        num_pairs = video.num_steps - 1
+        num_pairs = video.count_measured(self.context.key) - 1
         if num_pairs < 1:
             return None
         return float(total) / 2 / num_pairs, num_pairs

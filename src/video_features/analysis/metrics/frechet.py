@@ -88,7 +88,7 @@ class PerVideoFrechet(PerVideoMetric):
     formula = "the mean Fréchet distance between the embeddings of one video and the entire reference"
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
-        if min(video.num_steps, self.context.reference_moments.count) < 2:
+        if min(video.count_measured(self.context.key), self.context.reference_moments.count) < 2:
             return None
         moments = reduce(lambda *parts: Moments.merge(parts), map(Moments.from_blocks, blocks))
         return frechet_distance(self.context.reference_moments, moments), 1

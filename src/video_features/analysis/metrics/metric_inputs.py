@@ -107,6 +107,7 @@ def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None
 
     def select(path: str | PathLike[str]) -> ComparedSet:
         feature_set = get_single_feature_set(folders[path], among=common)
-        return ComparedSet(SetMetadata.from_feature_set(feature_set, key), feature_set=feature_set, index=indexes[path])
+        metadata = SetMetadata.from_feature_set(feature_set, key)
+        return ComparedSet(metadata, feature_set=feature_set.drop_unmeasured(metadata.key), index=indexes[path])
 
     return [summaries.get(path) or select(path) for path in paths]

@@ -59,7 +59,7 @@ class ClapScore(PerVideoMetric):
         text_embedding = self._embeddings[self.context.texts[video]]
         total = sum(float((l2_normalize(block) @ text_embedding).sum()) for block in blocks)
         scale = self.bounds[1]  # 100 for CLIP
-        return scale * total / video.num_steps, 1
+        return scale * total / video.count_measured(self.context.key), 1
 
     def deviations(self) -> tuple[str, ...]:
         expected = self.name.removesuffix("_score")

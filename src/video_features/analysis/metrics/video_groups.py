@@ -74,7 +74,7 @@ def read_groups(
     names = feature_set.unique_names
     shuffled = sorted(feature_set.videos, key=lambda video: short_hash(names[video]))
     ranks = {video: rank for rank, video in enumerate(shuffled)}
-    *starts, count = np.cumsum([0, *(video.num_steps for video in shuffled)]).tolist()
+    *starts, count = np.cumsum([0, *(video.count_measured(key) for video in shuffled)]).tolist()
     sampled = np.sort(np.random.default_rng(0).choice(count, min(count, sample_size), replace=False))
     groups = [
         VideoGroup(videos=shuffled[index::NUM_GROUPS], scores={scorer: {} for scorer in scorers})
@@ -83,7 +83,7 @@ def read_groups(
     for video in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
         group = groups[ranks[video] % NUM_GROUPS]
         start = starts[ranks[video]]  # the block's first index among the embeddings of all shuffled videos
-        features = video.load()
+        features = video.load_measured(key)
         for block in video.iter_vectors(key, features):
             group.add(block)
             first, stop = np.searchsorted(sampled, [start, start + len(block)])

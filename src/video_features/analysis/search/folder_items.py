@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import chain
 from pathlib import Path, PurePath
 
+from ..._utils.logs import log_and_ignore
+from ...errors import OutputError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata
@@ -22,6 +26,9 @@ from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...settings.shared import Group, list_settings
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import is_remote
+from ..classification.layer_keys import get_array_key, list_layers, select_array
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -31,20 +38,28 @@ class EmbeddingSpace:
     Attributes:
         key: Equal for features with the same weights, pooling, layer and shape.
         is_searchable: Whether the features are embeddings, and not empty.
+        array_key: The array or the layer that is searched. Empty for the first array.
     """
 
     key: str
     dim: int = 0
     is_searchable: bool = False
+    array_key: str = ""
 
     @classmethod
-    def from_metadata(cls, metadata: OutputMetadata) -> EmbeddingSpace:
+    def from_output(cls, output: SavedOutput, searched_key: str) -> EmbeddingSpace:
+        metadata = output.metadata
         provenance = metadata.provenance
-        shapes = list(metadata.shapes.values())
+        dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
         settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
         hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
-        key = json.dumps([provenance.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
-        return cls(key, get_vector_dim(shapes[0]), has_vector_shapes(metadata.shapes, provenance.settings))
+        shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
+        if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged
+            shapes = [searched_key, dim]
+        key = json.dumps([provenance.feature, settings, hashes, shapes], sort_keys=True)
+        is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings)
+        is_first = searched_key == next(iter(metadata.shapes))
+        return cls(key, dim, is_searchable, "" if is_first else searched_key)
 
 
 @dataclass(eq=False)
@@ -54,7 +69,7 @@ class FeatureItem:
     Attributes:
         version: See `get_index_key`.
         metadata: None for outputs of the reference tool, v-iashin/video_features.
-        space, dim, is_searchable: See `EmbeddingSpace`.
+        space, dim, is_searchable, array_key: See `EmbeddingSpace`.
         is_chosen: False if the index prefers another output of this video and model.
     """
 
@@ -66,6 +81,7 @@ class FeatureItem:
     dim: int
     is_searchable: bool
     is_chosen: bool
+    array_key: str = ""
     id: int = 0  # in the viewer
     extractor_name: str = ""  # in the viewer, the name that `extract` was given, unless it is the feature
 
@@ -103,6 +119,14 @@ class FeatureItem:
     def features(self) -> Features:
         """Raises OutputError if the files are damaged or missing."""
         return self.output.load()
+
+    @property
+    def searched_key(self) -> str:
+        return self.array_key or next(iter(self.output.metadata.shapes))
+
+    def select_searched(self, features: Features) -> Features:
+        """Return features of this model with the searched array first, which is the array that search reads."""
+        return select_array(self.output, features, self.array_key) if self.array_key else features
 
     @cached_property
     def lanes(self) -> LaneBuilder:
@@ -182,14 +206,17 @@ class FolderItems:
 
     Args:
         is_lazy: Create the items of a video only when `get` requests one of its outputs.
+        key: The array or the layer to search, in the outputs that have it.
 
     Attributes:
         videos: By `SavedVideo.file_key`.
         features: In file order. An output that is saved in several formats or under several names counts once.
     """
 
-    def __init__(self, index: OutputIndex, *, is_lazy: bool = False) -> None:
+    def __init__(self, index: OutputIndex, *, is_lazy: bool = False, key: str | None = None) -> None:
         self.index = index
+        self.key = key
+        self._default_keys: dict[Hashable, str] = {}  # by model and the keys of its arrays
         self.videos: dict[Hashable, VideoItem] = {}
         self.features: list[FeatureItem] = []
         self._by_position: dict[int, FeatureItem] = {}  # in the index's listing
@@ -212,7 +239,7 @@ class FolderItems:
         """Return the chosen outputs that are searchable, by embedding space."""
         positions: dict[str, list[int]] = {}
         for position, output in self._iter_chosen():
-            space = self._get_space(output)
+            space = self.get_space(output)
             if space.is_searchable:
                 positions.setdefault(space.key, []).append(position)
         return [SpaceItems(self, group) for group in positions.values()]
@@ -237,9 +264,9 @@ class FolderItems:
         return self.videos[key]
 
     def _add(self, output: SavedOutput, video: VideoItem, is_chosen: bool) -> None:
-        space = self._get_space(output)
+        space = self.get_space(output)
         saved = FeatureItem(
-            get_index_key(output),
+            get_index_key(output, space.array_key),
             output,
             output.stored_metadata,
             video,
@@ -247,19 +274,38 @@ class FolderItems:
             space.dim,
             space.is_searchable,
             is_chosen,
+            space.array_key,
         )
         self.features.append(saved)
         self._by_position[self.index.listing.get_position(output)] = saved
         video.features.append(saved)
 
-    def _get_space(self, output: SavedOutput) -> EmbeddingSpace:
+    def get_space(self, output: SavedOutput) -> EmbeddingSpace:
         entry = output.entry
         if not entry.kind_text:  # no metadata
             return EmbeddingSpace(output.feature)
         key = entry.kind_text, entry.num_steps == 0
         if key not in self._spaces:
-            self._spaces[key] = EmbeddingSpace.from_metadata(entry.to_metadata())
+            self._spaces[key] = EmbeddingSpace.from_output(output, self._choose_key(output))
         return self._spaces[key]
+
+    def _choose_key(self, output: SavedOutput) -> str:
+        """Return the requested key if the output has it, or else a default that all outputs of the model share."""
+        shapes = output.metadata.shapes
+        if self.key is not None and self.key in list_keys(output):
+            return self.key
+        model = output.model_label, frozenset(shapes)
+        if model not in self._default_keys and output.num_steps:
+            self._default_keys[model] = self._find_default_key(output)
+        return self._default_keys.get(model, next(iter(shapes)))
+
+    def _find_default_key(self, output: SavedOutput) -> str:
+        """Return the output's default key. If the output is damaged, another output of the same run decides."""
+        alike = (other for other in self.index.listing.outputs if other.entry.kind_text == output.entry.kind_text)
+        for candidate in chain([output], alike):
+            with log_and_ignore(OutputError, log, "Cannot read the types of %s", candidate.name):
+                return candidate.choose_default_key()
+        return next(iter(output.metadata.shapes))
 
 
 @dataclass(frozen=True)
@@ -274,8 +320,14 @@ class SpaceItems:
         return self.items.get(self.positions[0])
 
 
-def get_index_key(output: SavedOutput) -> str:
-    return short_hash(output.version)
+def list_keys(output: SavedOutput) -> list[str]:
+    """Return the keys of the arrays and layers that can be searched."""
+    return [*output.metadata.shapes, *list_layers(output)]
+
+
+def get_index_key(output: SavedOutput, array_key: str = "") -> str:
+    """Return the key in the index cache for an output's first array, or for another array or layer."""
+    return short_hash(f"{output.version} {array_key}" if array_key else output.version)
 
 
 def format_title(model: str, segment: Segment | None) -> str:

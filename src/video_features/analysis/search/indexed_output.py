@@ -26,6 +26,7 @@ from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...storage.caches.index_cache import ChunkWriter, IndexCache
+from ..classification.layer_keys import select_array
 from .folder_items import FeatureItem, FolderItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
@@ -69,6 +70,11 @@ class Chunk:
     @property
     def seconds(self) -> float:
         return float(_to_weights(self.rows["start"], self.rows["end"]).sum())
+
+    def find_unit_vectors(self) -> npt.NDArray[np.bool_]:
+        """Mark the rows that have the length 1 instead of 0, up to the error of quantization."""
+        vectors = self.center + self.rows["scale"][:, None] * self.rows["residual"]
+        return np.linalg.norm(vectors, axis=1) > 0.5
 
     def dot(self, matrix: Vectors) -> Vectors:
         """Multiply the embeddings (n, D) by a matrix (D, K)."""
@@ -136,7 +142,7 @@ class IndexedOutput:
     def _add_to_cache(self, wanted: int) -> bytes:
         found = None
         with closing(ChunkWriter(self.cache)) as writer:
-            for number, content in _encode(self.item.output.load()):
+            for number, content in _encode(self.item.select_searched(self.item.output.load())):
                 writer.put(self.version, number, content)
                 if number == wanted:
                     found = content
@@ -150,7 +156,8 @@ class ListedOutput(IndexedOutput):
     def __init__(self, items: FolderItems, position: int, cache: IndexCache) -> None:
         listed = items.index.listing.outputs[position]
         self._items, self._position, self.cache = items, position, cache
-        self.version, self.num_steps = get_index_key(listed), listed.num_steps
+        self._array_key = items.get_space(listed).array_key
+        self.version, self.num_steps = get_index_key(listed, self._array_key), listed.num_steps
 
     @cached_property
     def item(self) -> FeatureItem:  # type: ignore[override]
@@ -162,7 +169,11 @@ class ListedOutput(IndexedOutput):
 
     def write_chunks(self, writer: ChunkWriter) -> None:
         """Add the output to the cache. Raises OutputError, or ValueError if the output has no times."""
-        for number, content in _encode(self.output.copy().load()):
+        output = self.output.copy()
+        features = output.load()
+        if self._array_key:
+            features = select_array(output, features, self._array_key)
+        for number, content in _encode(features):
             writer.put(self.version, number, content)
 
 

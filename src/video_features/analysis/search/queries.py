@@ -41,11 +41,12 @@ from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
-from ...outputs.readers.feature_set import report_reduced_outputs
+from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
+from ...settings import unknown_name_message
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.shared import Group, list_settings
 from ...storage.caches.disk_cache import CacheMissError, cached_only
@@ -57,8 +58,9 @@ from ...storage.paths.locations import (
     to_local_path,
     why_not_a_file,
 )
+from ..classification.layer_keys import select_array
 from ..saved_model import drop_timing_settings, restore_model_settings
-from .folder_items import FeatureItem, FolderItems, SpaceItems
+from .folder_items import FeatureItem, FolderItems, SpaceItems, list_keys
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 
@@ -129,16 +131,40 @@ def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str
     groups = [group for group in spaces if group.first.output.matches(feature)]
     if not groups:
         raise SettingsError(_explain_missing_embeddings(items.index, spaces, feature))
+    if items.key is not None:
+        groups = _keep_with_key(groups, items.key)
     fitting = groups
     if len(groups) > 1:  # with a single model, embedding the query gives a more specific error
         fitting = [group for group in groups if _can_embed(group.first, queries)]
     if len(fitting) == 1:
         items.index.warn_about_other_settings([fitting[0].first.model])
-        report_reduced_outputs(fitting[0].first.output)
+        _report_searched_array(fitting[0].first, is_default=items.key is None)
         return fitting[0]
     if not fitting:
         raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
     raise _build_ambiguity_error(items.index.root, fitting)
+
+
+def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
+    """Return the spaces that have this array or layer. Raises SettingsError if there are none."""
+    kept = [space for space in spaces if space.first.searched_key == key]
+    if not kept:
+        keys = dict.fromkeys(name for space in spaces for name in list_keys(space.first.output))
+        raise SettingsError(unknown_name_message("key", key, list(keys)))
+    return kept
+
+
+def _report_searched_array(saved: FeatureItem, *, is_default: bool) -> None:
+    """Log which array is searched, and how it is reduced to one vector per time step."""
+    metadata, key = saved.output.metadata, saved.searched_key
+    if key not in metadata.shapes:  # the user has chosen a layer
+        return
+    report_averaged_layers(saved.output)
+    if is_default:
+        for message in describe_default_key(saved.output, key):
+            log.warning(Message("{}: {}", saved.model, message))
+    if metadata.is_from_video_model and len(metadata.shapes[key]) > 2:
+        log.info("%s: %s is averaged over all axes but the last", saved.model, key)
 
 
 def _list_models(spaces: Sequence[SpaceItems]) -> list[str]:
@@ -160,6 +186,10 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems]) -> Sett
     if len(models) > 1:
         hint = Hint("choose one with {}", name_choices("feature", models))
         return SettingsError(f"{folder} has several features that fit the query", hints=[hint])
+    first, second, *_ = (space.first for space in spaces)
+    if first.output.metadata.provenance.get_fingerprint() == second.output.metadata.provenance.get_fingerprint():
+        shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
+        return SettingsError(f"{folder}: the shapes of {models[0]} differ, {shapes}", hints=[VARYING_SHAPES_HINT])
     folders = " or ".join(display_location(split_location(space.first.output.files[0])[0]) for space in spaces)
     return SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
@@ -227,6 +257,9 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
     from .text_embeddings import TEXT_BATCH_SIZE
 
     encode = _text_encoder(_ModelKey.from_output(saved))
+    if saved.array_key:
+        first = next(iter(saved.output.metadata.shapes))
+        raise SettingsError(f"{saved.model} embeds texts only for {first}", hints=[Hint("use {key}", key=first)])
     _warn_if_weights_changed(saved)
     starts = range(0, len(texts), TEXT_BATCH_SIZE)
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
@@ -252,7 +285,7 @@ def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> t
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, settings))
     _warn_if_weights_changed(saved)
     try:
-        features = extractor.extract(frame[None], source_fps=1)
+        features = saved.select_searched(extractor.extract(frame[None], source_fps=1))
     except MediaError as error:
         if saved.is_frame_wise:
             raise
@@ -288,7 +321,10 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
     label = saved.model
     found = prefer_entire_videos([match for match in matches if label in match.outputs])
     if found:
-        return embed_span_query((match.outputs[label].load() for match in found), start, end)
+        outputs = [match.outputs[label] for match in found]
+        key = saved.searched_key
+        parts = (select_array(output, output.load(), key) for output in outputs if key in list_keys(output))
+        return embed_span_query(parts, start, end)
     # If the video has only features of other models, the folder still provides its full path.
     if matches and matches[0].sources and not is_remote(matches[0].path):
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
@@ -299,7 +335,7 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
         )
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved))
     _warn_if_weights_changed(saved)
-    return embed_span_query([extractor.extract(video)], 0, math.inf)
+    return embed_span_query([select_array(saved.output, extractor.extract(video), saved.searched_key)], 0, math.inf)
 
 
 def _model_settings(saved: FeatureItem) -> dict[str, Any]:

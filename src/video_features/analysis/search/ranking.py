@@ -106,7 +106,7 @@ def _iter_best_first(
 def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) -> Iterator[SearchHit]:
     """Yield the hits in one output, best first."""
     try:
-        scored = ScoredSteps.compute(output.item.output.load(), direction)
+        scored = ScoredSteps.compute(output.item.select_searched(output.item.output.load()), direction)
     except OutputError as error:  # deleted or rewritten since it was listed
         log.warning("not searched: %s", error)
         return

@@ -82,6 +82,7 @@ def search(
     queries: str | PathLike[str] | None = None,
     top: int | None = None,
     feature: str | None = None,
+    key: str | None = None,
     min_score: float | None = None,
     min_probability: float | None = None,
     merge: bool = True,
@@ -111,6 +112,7 @@ def search(
         queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`.
         top: The maximum number of hits per query. By default 10, and all of them for `said`.
         feature: A feature, a model or a well-known name, if several in the folder fit the queries.
+        key: The array or the saved layer to search, such as "flow" or "layer8". By default, the first embedding.
         min_score: Omit hits with a lower score.
         min_probability: Omit hits of texts with a lower probability, for calibrated models such as SigLIP. By
             default all hits are kept, with a warning if even the best one is below 0.1%. 0 silences the warning.
@@ -145,7 +147,7 @@ def search(
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(FolderItems(load_index(folder), is_lazy=True), all_queries, options)
+    rows = _search_folder(FolderItems(load_index(folder), is_lazy=True, key=key), all_queries, options)
     _warn_about_unmatched(all_queries, rows)
     table = HitTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
     if output is not None:
@@ -266,7 +268,7 @@ def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: Index
     new = [saved for saved in outputs if saved.version not in cached]
     listed = index.listing.outputs
     if len(cached) + len(new) > len(listed):
-        cache.keep_only(set(map(get_index_key, listed)))
+        cache.keep_only({*map(get_index_key, listed), *(saved.version for saved in outputs)})
     return new
 
 

@@ -36,6 +36,7 @@ class IndexEntry(IndexedOutput):
     Attributes:
         starts, ends: (N,), in seconds.
         mean: The normalized mean embedding over time, (D,).
+        is_measured: (N,). False where a `VideoModel` returned NaN, for which the index has a zero vector.
         labels, classes: The predicted classes and their `CLASS_STATS`.
     """
 
@@ -45,10 +46,14 @@ class IndexEntry(IndexedOutput):
         self.labels = tuple(map(sys.intern, classes))
         self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
         times = []
+        is_measured = []
+        may_have_nan = item.metadata is not None and item.metadata.is_from_video_model
         total = np.zeros(item.dim, np.float32)
         for chunk in self.iter_chunks():
             times.append(np.stack([chunk.rows["start"], chunk.rows["end"]]))
             total += chunk.seconds * chunk.center
+            is_measured.append(chunk.find_unit_vectors() if may_have_nan else np.ones(len(chunk.rows), bool))
+        self.is_measured = np.concatenate(is_measured)
         self.starts, self.ends = np.hstack(times)
         self.mean = l2_normalize(total)
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, NamedTuple, Protocol
 
@@ -14,20 +15,26 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, name_choices
+from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
+from ...results import Features
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges, find_steps, find_words
 from ...results.transcript import get_words, join_words
-from ...results.vectors import l2_normalize
+from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
 from ...storage import open_storage
 from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
 from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
+from .row_store import MAX_EXACT_INTEGER
 from .saved_videos import LoadedVideo, SavedRun
+
+log = logging.getLogger(__name__)
 
 Cells = dict[str, Sequence[Any]]  # one value per row; columns without values may be left out
 DECIMALS = 4  # of measures, probabilities and similarities, whose further digits are noise
 TIME_DECIMALS = 6  # microseconds, as in segment tables
 LOUDNESS_DECIMALS = 2
+LIST_COLUMNS = ("path", "id", "start", "end", "box")  # these have a meaning when the table is read as a list of videos
 PAIRWISE_MEASURES = ("camera_motion", "object_motion", "frozen")  # these compare a step with its neighbors
 
 
@@ -80,6 +87,79 @@ class QualityColumns:
             else:
                 cells[name] = _to_cells(lookup.mean(values))
         return cells
+
+
+class NumberColumns:
+    """The mean of each array of a user's model that has one number per time step. Steps with NaN are skipped."""
+
+    def __init__(self, label: str, keys_by_column: Mapping[str, str]) -> None:
+        self._label = label
+        self._keys_by_column = keys_by_column
+        self._rounded_keys: set[str] = set()
+        self.types = dict.fromkeys(keys_by_column, float)
+
+    def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        features = video.get(self._label)
+        if not features:
+            return {}
+        lookup = find_steps(features, ranges)
+        cells: Cells = {}
+        for column, key in self._keys_by_column.items():
+            if key in features:
+                numbers = self._read_numbers(features, key)[lookup.steps]
+                cells[column] = [_average_measured(numbers[part], lookup.weights[part]) for part in lookup.slices()]
+        return cells
+
+    def _read_numbers(self, features: Features, key: str) -> npt.NDArray[Any]:
+        numbers = features.read_float32(key) if key in (features.scales or {}) else np.asarray(features[key])
+        is_rounded = numbers.dtype.kind != "f" and np.abs(numbers.astype(float)).max() > MAX_EXACT_INTEGER
+        if is_rounded and key not in self._rounded_keys:
+            self._rounded_keys.add(key)
+            log.warning("the table rounds the large integers of %s; `load_features` returns them exactly", key)
+        return numbers.reshape(-1)
+
+
+def _average_measured(numbers: npt.NDArray[Any], weights: npt.NDArray[np.float64]) -> float | None:
+    """Return the weighted mean without NaN. The scale of the numbers is unknown, so no decimals are cut off."""
+    is_measured = ~np.isnan(numbers)
+    if not is_measured.any():
+        return None
+    measured = numbers[is_measured].astype(np.float64)
+    mean = measured[0] + np.average(measured - measured[0], weights=weights[is_measured])  # exact for equal numbers
+    if numbers.dtype in (np.float16, np.float32):
+        return float(str(np.float32(mean)))  # 0.1 instead of 0.10000000149
+    return float(mean)
+
+
+def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator[NumberColumns]:
+    """Yield the columns of each user's model. A column is named after its key, or `FEATURE_KEY` if that is taken."""
+    taken = {name.lower() for name in (*other_columns, *LIST_COLUMNS)}
+    for label, outputs in run.by_label.items():
+        if not outputs[0].metadata.is_from_own_model or label in NON_EMBEDDING_FEATURES:
+            continue
+        keys_by_column = {}
+        for key in _list_number_keys(label, outputs):
+            column = key
+            while column.lower() in taken:
+                column = f"{outputs[0].feature}_{column}"
+            taken.add(column.lower())
+            keys_by_column[column] = key
+        if keys_by_column:
+            run.warn_if_incomplete(label, "their numbers are empty")
+            yield NumberColumns(label, keys_by_column)
+
+
+def _list_number_keys(label: str, outputs: Sequence[SavedOutput]) -> list[str]:
+    """Return the keys that have one number per time step in all outputs, and log the other keys."""
+    sizes = defaultdict[str, set[int]](set)
+    for output in outputs:
+        if output.num_steps:
+            for key, shape in output.metadata.shapes.items():
+                sizes[key].add(math.prod(shape[1:]))
+    others = [key for key in sizes if sizes[key] != {1}]
+    if others:
+        log.info("%s: no column for %s, since a column needs one number per time step", label, ", ".join(others))
+    return [key for key in sizes if key not in others]
 
 
 class PredictionColumns:

@@ -31,6 +31,7 @@ from .columns import (
     SimilarityColumns,
     SourceColumns,
     TranscriptColumn,
+    find_number_columns,
     find_pairs_file,
     find_prediction_columns,
 )
@@ -65,6 +66,7 @@ class TableBuilder:
         self._rows_label = self._choose_rows_label(per, feature)
         pairs_file = pairs_file or find_pairs_file(run.index.root)
         self._groups = list(self._choose_groups(texts, feature, pairs_file))
+        self._groups += find_number_columns(run, [name for group in self._groups for name in group.types])
         computed = {name: kind for group in self._groups for name, kind in group.types.items()}
         self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
         self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed}
@@ -194,7 +196,7 @@ def _rename_columns(row: SegmentRow, names: dict[str, str]) -> SegmentRow:
 def _rename_taken(user_columns: Sequence[str], computed: Sequence[str]) -> dict[str, str]:
     """Map each of the user's columns to its name in the result. A name that clashes gets `GIVEN_PREFIX`."""
     names = {name: name for name in user_columns}
-    renamed = [name for name in user_columns if name.lower() in computed]
+    renamed = [name for name in user_columns if name.lower() in map(str.lower, computed)]
     for name in renamed:
         while names[name] in user_columns:
             names[name] = GIVEN_PREFIX + names[name]

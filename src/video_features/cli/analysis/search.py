@@ -46,6 +46,7 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     help="Widen each hit on both sides.",
 )
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if several fit the query.")
+@click.option("--key", metavar="NAME", help="The output or saved layer to search.  [default: the first embedding]")
 @click.option("--min-score", type=float, metavar="COSINE", help="Omit hits with a lower score.")
 @click.option("--min-probability", type=float, metavar="P", help="With SigLIP: omit less probable hits, e.g. 0.01.")
 @click.option("--merge/--no-merge", default=True, help="Merge neighboring time steps into one hit.  [default: merge]")

@@ -58,6 +58,7 @@ def table(as_json: bool, **options: Any) -> None:
       quality         camera_motion, object_motion, sharpness, brightness, contrast, borders, frozen, loudness
       --show-pred     prediction, probability
       speech          transcript
+      your model      each output with one number per time step
       duplicates      duplicate_group, is_duplicate
       --text          similarity, similarity_2, …
     """

@@ -171,7 +171,12 @@ class VideoPipeline(Pipeline):
         extractor = self._extractor
         self._source.warnings.finish()
         steps = ComputedSteps.concatenate(parts, extractor.feature)
+        steps.check_not_all_nan()
         values, scales = steps.convert(extractor.settings.dtype)
+        for topic, warning in steps.iter_warnings(values, scales):
+            if topic not in extractor.warned_topics:
+                extractor.warned_topics.add(topic)
+                self._source.warnings.add(warning)
         return self._builder.build(
             values,
             start_seconds=steps.start_seconds,
@@ -179,8 +184,9 @@ class VideoPipeline(Pipeline):
             provenance=extractor.provenance(),
             runtimes={extractor.feature: OWN_CODE_RUNTIME},
             scales=scales,
-            texts=self._list_texts(parts),
             cell_hashes=self._columns.hash_read_cells(self._source.identity),
+            texts=self._list_texts(parts) if steps.texts is None else steps.texts,
+            has_time_axis=steps.has_own_times or self._segmentation is not None,
         )
 
     def _list_texts(self, parts: list[ComputedSteps]) -> list[str] | None:

@@ -67,12 +67,14 @@ class VideoExtractor(Extractor):
     Attributes:
         weights: The checkpoint, if the model declares one.
         model: After `load_on`, the result of `load_model`.
+        warned_topics: What the results of `compute` have been warned about, so that each warning comes only once.
     """
 
     settings: VideoModelSettings
     functions: VideoFunctions = field(repr=False)
     weights: Weights | None = field(default=None, repr=False)
     model: Any = field(default=None, init=False, repr=False, compare=False)
+    warned_topics: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     _device: Device = field(default=CPU, init=False, repr=False, compare=False)
     _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
     _shared_state: SharedState | None = field(default=None, init=False, repr=False, compare=False)

@@ -101,7 +101,7 @@ class DatasetSink:
             )
         if self.format.commit is None:  # without a manifest, shards need not share a schema
             return
-        if first.entry.fits_any_schema:  # `write` checks each video
+        if first.entry.fits_any_schema or first.entry.metadata.is_from_video_model:  # `write` checks each video
             return
         saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
         sequence_shapes = [_flatten_grid(shape, provenance) for shape in shapes if shape is not None]

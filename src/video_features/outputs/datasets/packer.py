@@ -175,7 +175,7 @@ class Packer:
             yield from groups.values()
 
     def _may_vary_in_type(self, videos: Iterable[ShardVideo]) -> bool:
-        return self._dataset.format.has_schema and any(video.entry.may_vary_in_type for video in videos)
+        return self._dataset.format.has_schema and any(video.entry.metadata.is_from_own_model for video in videos)
 
     def _unify_table(self, new_videos: Sequence[ShardVideo]) -> TableSchema | None:
         """Return the common schema of new videos and the shards that they join, and rewrite the shards that differ.

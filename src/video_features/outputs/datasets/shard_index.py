@@ -15,7 +15,7 @@ from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, Prediction
 from ...results.predictions import load_predictions
 from ..checksums import checksum_features, checksum_texts
 from ..formats import VideoArrays
-from ..provenance import OWN_CODE_RUNTIME, OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance, SourceMetadata
 
 SHARD_INDEX_VERSION = 1
 OPTIONAL_FIELDS = ("predictions", "checksum", "texts_checksum")  # of `ShardEntry`; omitted from the JSON if None
@@ -69,14 +69,9 @@ class ShardEntry:
         return json.dumps([self.dtype, step_shapes, self.has_texts], sort_keys=True)
 
     @property
-    def may_vary_in_type(self) -> bool:
-        """Whether the model is a user's own, which may return integers for one video and floats for another."""
-        return bool(self.metadata.provenance.signatures) or OWN_CODE_RUNTIME in self.metadata.runtime.values()
-
-    @property
     def fits_any_schema(self) -> bool:
         """Whether the video has no time steps, so that its shapes and types say nothing about the model."""
-        return self.may_vary_in_type and not self.metadata.num_steps
+        return self.metadata.is_from_own_model and not self.metadata.num_steps
 
     @property
     def max_bytes(self) -> int:

@@ -15,7 +15,7 @@ import numpy as np
 from ...errors import DamagedError
 from ...results import Features, LazyFeatures
 from ...results.selectors import matches_selector
-from ...results.vectors import Vectors, has_vector_shapes, to_vectors
+from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, to_vectors
 from ...storage.paths.locations import Location, display_location
 from ..provenance import OutputMetadata
 from .caching.catalog_entry import CatalogEntry
@@ -139,18 +139,56 @@ class SavedOutput(ABC):
         """Whether class predictions were saved. No arrays are read."""
         return False
 
+    def choose_default_key(self) -> str:
+        """Return the key of the array that analysis uses unless the user chooses another.
+
+        This is the first array, but a user's model may also return IDs or scores. For such a model, the output is
+        loaded, to prefer floats to integers, and then vectors to single numbers.
+        """
+        shapes = self.metadata.shapes
+        if len(shapes) == 1 or not self.metadata.is_from_own_model:
+            return next(iter(shapes))
+        features = self.load()
+        floats = [key for key in shapes if key in (features.scales or {}) or features.values[key].dtype.kind == "f"]
+        candidates = floats or list(shapes)
+        return next((key for key in candidates if get_vector_dim(shapes[key]) > 1), candidates[0])
+
+    def count_measured(self, key: str) -> int:
+        """Return the number of time steps that `load_measured` keeps."""
+        return self.num_steps - len(self._find_unmeasured(key))
+
+    def load_measured(self, key: str) -> Features:
+        """Load the features without the time steps in which a `VideoModel` returned NaN for this array."""
+        features = self.load()
+        unmeasured = self._find_unmeasured(key, features)
+        return features[np.delete(np.arange(len(features)), unmeasured)] if unmeasured else features
+
+    def _find_unmeasured(self, key: str, features: Features | None = None) -> list[int]:
+        if not self.metadata.is_from_video_model or key not in self.metadata.shapes:
+            return []
+        if key not in self._unmeasured_steps:
+            blocks = self.iter_vectors(key, self.load() if features is None else features)
+            has_nan = np.concatenate([[], *(np.isnan(block).any(axis=1) for block in blocks)])
+            self._unmeasured_steps[key] = np.flatnonzero(has_nan).tolist()
+        return self._unmeasured_steps[key]
+
+    @cached_property
+    def _unmeasured_steps(self) -> dict[str, list[int]]:
+        return {}
+
     def iter_vectors(self, key: str, features: Features | None = None) -> Iterator[Vectors]:
         """Yield the embeddings in float32 blocks of shape (n, D). Raises DamagedError for NaN or infinity.
 
         Args:
             key: The key of the array in `Features.values`.
-            features: The result of `load`, if the caller already has it.
+            features: The result of `load_measured`, if the caller already has it. With the result of `load`, the NaN
+                of a `VideoModel` is yielded too.
         """
-        features = self.load() if features is None else features
-        block_steps = max(1, VECTOR_BLOCK_SIZE // prod(features.record["shapes"][key][1:]))
+        features = self.load_measured(key) if features is None else features
+        block_steps = max(1, VECTOR_BLOCK_SIZE // max(1, prod(features.record["shapes"][key][1:])))
         for start in range(0, len(features), block_steps):
             block = to_vectors(features, key, slice(start, start + block_steps))
-            if not np.isfinite(block).all():
+            if not np.isfinite(block).all() and not self.metadata.is_from_video_model:
                 raise DamagedError.at(features.source, "its output has NaN or infinity")
             yield block
 

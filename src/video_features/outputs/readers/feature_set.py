@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from ...errors import OutputError, SettingsError
+from ...errors import OutputError, SettingsError, escape_unprintable, pluralize
 from ...messages import Hint, Message, either
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
@@ -17,6 +17,8 @@ from ..provenance import Provenance
 from .base import SavedOutput
 
 log = logging.getLogger(__name__)
+
+VARYING_SHAPES_HINT = Hint("choose an array whose last axis has the same length for all videos, with {key}")
 
 
 @dataclass(frozen=True)
@@ -38,20 +40,41 @@ class FeatureSet:
         return {video: video.name if counts[video.name] == 1 else video.source for video in self.videos}
 
     def resolve_key(self, requested: str | None) -> str:
-        """Return the requested array key, by default the first. Raises SettingsError unless all videos have it."""
+        """Return the requested array key, or the default key. Raises SettingsError unless all videos have it."""
         all_shapes = [video.metadata.shapes for video in self.videos]
         keys = [key for key in all_shapes[0] if all(key in shapes for shapes in all_shapes)]
         if not keys or requested not in (None, *keys):
             raise SettingsError(f"{display_location(self.root)}: {unknown_name_message('key', requested, keys)}")
-        report_reduced_outputs(self.videos[0], requested)
-        return requested or keys[0]
+        key = requested or self.videos[0].choose_default_key()
+        report_averaged_layers(self.videos[0])
+        return key if key in keys else keys[0]
+
+    def describe_unmeasured(self, key: str) -> list[str]:
+        """Return a warning if a `VideoModel` returned NaN for time steps of this array."""
+        affected = [video for video in self.videos if video.count_measured(key) < video.num_steps]
+        if not affected:
+            return []
+        steps = pluralize(sum(video.num_steps - video.count_measured(key) for video in affected), "time step")
+        example = escape_unprintable(affected[0].source)
+        return [f"skipped {steps} with NaN in {key}, in {pluralize(len(affected), 'video')}, such as {example}"]
+
+    def drop_unmeasured(self, key: str) -> FeatureSet:
+        """Return the set without the videos whose time steps all have NaN. Raises OutputError if no video remains."""
+        videos = [video for video in self.videos if video.count_measured(key)]
+        if not videos:
+            raise OutputError(
+                f"{display_location(self.root)}: every time step of {key} has NaN",
+                hints=[either(Hint("choose another array with {key}"), "return start_seconds and end_seconds")],
+            )
+        return replace(self, videos=videos)
 
     def get_embedding_dim(self, key: str) -> int:
         """Raises OutputError if the videos have different dimensions."""
         dim, *others = {get_vector_dim(video.metadata.shapes[key]) for video in self.videos}
         if others:
             root = display_location(self.root)
-            raise OutputError(f"{root}: has embeddings of dimension {dim} and {others[0]}; pass a folder of one run")
+            hint = VARYING_SHAPES_HINT if self.videos[0].metadata.is_from_video_model else "pass a folder of one run"
+            raise OutputError(f"{root}: has embeddings of dimension {dim} and {others[0]}", hints=[hint])
         return dim
 
     def count_missing(self) -> int:
@@ -59,16 +82,20 @@ class FeatureSet:
         return 0 if self.count_unfinished is None else self.count_unfinished(self.provenance.model_label)
 
 
-def report_reduced_outputs(output: SavedOutput, key: str | None = None) -> None:
-    """Log how an output with several layers or modules is reduced to the one vector per step that analysis needs."""
+def report_averaged_layers(output: SavedOutput) -> None:
+    """Log that an output with several layers is reduced to the one vector per step that analysis needs."""
     provenance = output.metadata.provenance
-    first, *others = output.metadata.shapes
     layers = provenance.settings.get("layers")
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
         log.info("%s: using the mean of its layers; `extract --layer` saves a single one", provenance.model_label)
-    elif key is None and others and provenance.settings.get("modules"):
-        hint = either(Hint("choose another with {key}"), "extract a module alone to use it instead")
-        log.info(Message("{}: using the first of its modules, {}", provenance.model_label, first, hints=[hint]))
+
+
+def describe_default_key(output: SavedOutput, key: str) -> list[str]:
+    """Return a message that names the array in use, if the output has several arrays."""
+    keys = output.metadata.shapes
+    if len(keys) == 1:
+        return []
+    return [Message("using {} out of {}", key, " and ".join(keys), hints=[Hint("choose another with {key}")])]
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from string import Formatter
@@ -70,6 +70,14 @@ class BenchmarkArray:
         """`of` as (feature, key) pairs."""
         parts = [name.partition(".") for name in self.of]
         return [(feature, key or feature) for feature, _, key in parts]
+
+    def omits_time_axis(self, timed_features: Collection[str]) -> bool:
+        """Return whether the array is saved as a `VideoModel` returned it, without the axis of its one time step.
+
+        `timed_features` are the features that do have time steps. An option that works on the time axis keeps the axis.
+        """
+        uses_time_axis = self.vectors or self.transposed or self.full_steps or self.rows is not None
+        return not uses_time_axis and all(feature not in timed_features for feature, _ in self.outputs)
 
     def shape(self, shapes: Mapping[str, Mapping[str, tuple[int, ...]]]) -> tuple[int, ...]:
         """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit."""
