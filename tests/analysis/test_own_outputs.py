@@ -66,13 +66,14 @@ def test_duplicates_keeps_a_video_that_was_not_measured(folder, caplog):
     assert "using embedding out of" in caplog.text and "skipped 2 time steps" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("per", ["video", "step"])
 def test_classify_skips_nan(per, tmp_path, caplog):
     results = [timed(embedding=[np.eye(2)[number % 2], NAN], face=[1, 0]) for number in range(6)]
     extract_results([*results, timed(embedding=[NAN], face=[0])], tmp_path / "out")
     labels = tmp_path / "labels.csv"
     labels.write_text("path,label\n" + "".join(f"v{number},{'ab'[number % 2]}\n" for number in range(7)))
-    result = vf.classify(tmp_path / "out", labels=labels, per=per, key="embedding")
+    result = vf.classify(tmp_path / "out", labels=labels, per=per, key="embedding", predict="all")
     assert sorted((row.label, row.end_seconds) for row in result.predictions) == [("a", 1)] * 3 + [("b", 1)] * 3
     assert "skipped 7 time steps" in caplog.text
 

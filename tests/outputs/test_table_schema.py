@@ -8,7 +8,11 @@ import pytest
 import video_features as vf
 from support.models.fixed_results import extract_results, timed
 from support.outputs.packed_datasets import SUFFIXES
+from video_features.outputs.base import write_copy
 from video_features.outputs.datasets import packer
+from video_features.outputs.datasets.dataset_sink import DatasetSink
+from video_features.outputs.formats import find_format
+from video_features.outputs.provenance import OutputMetadata
 
 TABLES = [format for format in ("parquet", "lance") if format in SUFFIXES]
 
@@ -82,6 +86,16 @@ def test_interrupted_promotion_is_completed(format, tmp_path, monkeypatch):
             extract_results(numbers, tmp_path, format=format)
     extract_results(numbers, tmp_path, format=format)
     assert read_table(tmp_path, format)["values"].to_pylist() == numbers
+
+
+@pytest.mark.parametrize("format", TABLES)
+def test_grid_of_tokens_continues_a_table_of_sequences(format, tmp_path):
+    tokens = np.arange(12, dtype=np.float32).reshape(4, 3)
+    sink = DatasetSink(tmp_path, find_format(f"save_{format}"))
+    for outcome in extract_results([tokens, tokens.reshape(2, 2, 3)], None):
+        metadata = OutputMetadata.from_json({**outcome.features.record, "settings": {"pool": "tokens"}})
+        write_copy(sink, outcome.features.name, outcome.features, metadata)
+    assert [features["mine"].tolist() for features in vf.iter_features(tmp_path)] == [[tokens.tolist()]] * 2
 
 
 def test_time_step_with_an_empty_array_fails_only_its_video(tmp_path):

@@ -230,8 +230,16 @@ class Packer:
             self._shards.refresh()
 
     def _list_latest_videos(self, file: str) -> list[ShardVideo]:
-        """Return the videos of a shard that no later shard supersedes."""
-        return [video for video in self._shards.iter_videos() if video.file == file]
+        """Return the videos of a shard that no later shard supersedes, except damaged videos that were recomputed."""
+        unpacked = self._dataset.list_unpacked()
+        videos = []
+        for video in self._shards.iter_videos():
+            if video.file != file:
+                continue
+            is_recomputed = self._dataset.get_unpacked_path(video.listed.name, self._feature) in unpacked
+            if not is_recomputed or self._is_readable(video, verify=True):
+                videos.append(video)
+        return videos
 
     def _read_schema(self, video: ShardVideo) -> TableSchema:
         """Return the schema of a video's file, without reading its rows."""
@@ -348,9 +356,9 @@ class Packer:
         else:
             self._commit(without=file)
 
-    def _is_readable(self, video: ShardVideo) -> bool:
+    def _is_readable(self, video: ShardVideo, *, verify: bool = False) -> bool:
         try:
-            self._shards.read(video)
+            self._shards.read(video, verify=verify)
         except DamagedError as error:
             log.warning("%s", error)
             return False
