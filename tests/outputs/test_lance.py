@@ -13,7 +13,7 @@ import pytest
 from plugins import colour
 from support.mocks.s3_server import s3
 from support.outputs.packed_datasets import check, corner, extracted, videos
-from video_features import SettingsError, iter_features
+from video_features import OutputError, SettingsError, iter_features
 
 __all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -73,13 +73,13 @@ def test_compaction_loses_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("step", ["commit", "tags"])
 def test_uncommitted_shard_is_committed_by_the_next_run(
-    step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given = videos(3)
     with monkeypatch.context() as patch:
         patch.setattr(f"lance.LanceDataset.{step}", lambda *given, **named: 1 / 0)
-        assert set(extracted(given, tmp_path, "lance").values()) == {"done"}
-    assert "cannot be added to its dataset" in caplog.text
+        with pytest.raises(OutputError, match="cannot be added to its dataset"):
+            extracted(given, tmp_path, "lance")
     check(iter_features(tmp_path), given)
     extracted(given, tmp_path, "lance")
     assert rows(tmp_path) == expected(given)

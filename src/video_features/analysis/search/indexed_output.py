@@ -157,7 +157,8 @@ class ListedOutput(IndexedOutput):
         listed = items.index.listing.outputs[position]
         self._items, self._position, self.cache = items, position, cache
         self._array_key = items.get_space(listed).array_key
-        self.version, self.num_steps = get_index_key(listed, self._array_key), listed.num_steps
+        self.version: str = get_index_key(listed, self._array_key)
+        self.num_steps = listed.num_steps
 
     @cached_property
     def item(self) -> FeatureItem:  # type: ignore[override]

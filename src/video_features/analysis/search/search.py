@@ -266,9 +266,9 @@ def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: Index
     """
     cached = cache.list_keys(chunk)
     new = [saved for saved in outputs if saved.version not in cached]
-    listed = index.listing.outputs
-    if len(cached) + len(new) > len(listed):
-        cache.keep_only({*map(get_index_key, listed), *(saved.version for saved in outputs)})
+    if len(cached) + len(new) > len(index.listing.outputs):
+        searched_keys = {saved.version for saved in outputs}  # these may be of another array than the first
+        cache.keep_only(searched_keys.union(get_index_key(output) for output in index.listing.outputs))
     return new
 
 

@@ -28,9 +28,7 @@ log = logging.getLogger(__name__)
 )
 @click.option("--texts", metavar="FILE", help="The prompt of each video: a table with the columns video and text.")
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if the runs share several.")
-@click.option(
-    "--key", metavar="NAME", help="The output to use, such as flow.  [default: the first embedding]"
-)
+@click.option("--key", metavar="NAME", help="The output to use, such as flow.  [default: the first embedding]")
 @click.option(
     "-o",
     "--output",
