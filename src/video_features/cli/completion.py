@@ -1,4 +1,4 @@
-"""Shell completion of features, models and settings, and shared parameters. Must not import heavy libraries."""
+"""Shell completion, and the options and arguments that several commands share. Must not import heavy libraries."""
 
 from __future__ import annotations
 
@@ -56,7 +56,10 @@ def _complete_model(ctx: Context, param: Parameter, incomplete: str) -> Items:
 
 
 def get_setting_completer(field: dataclasses.Field[Any], choices: list[str], features: list[str]) -> Completer | None:
-    """Return the completer for a setting of `features` (none for a run setting), or None if it takes any value."""
+    """Return the shell completion function for a setting, or None if there are no values to suggest.
+
+    `features` are the features that have the setting. The list is empty for a setting of the run, such as `device`.
+    """
     metavar: str = field.metadata["metavar"]
     if metavar == "FILE":
         return complete_file

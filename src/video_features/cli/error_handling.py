@@ -42,7 +42,8 @@ VERBOSE_FLAGS = ("-v", "--verbose")
 TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
-# Advice for unknown options on the command line. `USUAL_NAMES` has the advice that also applies to Python.
+# Advice for options that users may expect but that do not exist. Each key is a space-separated list of option names.
+# `USUAL_NAMES` has further advice, which also applies to the Python API.
 COMMAND_ADVICE: Advice = {
     "i input video videos video_paths": either("write the paths after the feature, without an option"),
     f"{TIME_RANGE_NAMES} t to": either(
@@ -86,7 +87,7 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
 
 
 def _choose_exit_status(error: Exception) -> int:
-    """Invalid settings are usage errors. A missing input is a failure, even if a SettingsError wraps it."""
+    """Return EXIT_USAGE for invalid settings, and EXIT_FAILED for other errors, including a missing input file."""
     is_missing = any(isinstance(cause, MissingInputError) for cause in iter_causes(error))
     return EXIT_USAGE if isinstance(error, SettingsError) and not is_missing else EXIT_FAILED
 
@@ -108,7 +109,7 @@ def enable_verbose_logging() -> None:
 
 
 def add_verbose_option(command: click.Command) -> click.Command:
-    """Give a command and its subcommands `--verbose`, except for the spellings that a plug-in's setting has taken."""
+    """Add `-v` and `--verbose` to a command and its subcommands. A flag that a plug-in already uses is left out."""
 
     def enable(context: click.Context, option: click.Parameter, is_given: bool) -> None:
         if is_given:
@@ -137,7 +138,7 @@ class RootGroup(click.Group):
             ctx.with_resource(running_command(get_command_options(self.commands[name], args)))
         if name in self.commands or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
-        # Only a model or a path has a digit, a dot or a slash. `extract` tells them apart.
+        # No command name has a digit, a dot or a slash, so such a word is a model or a path, which `extract` handles.
         if set(registry.split(name)) <= set(lookup.list_names()) or re.search(r"[\d./]", name):
             ctx.with_resource(running_command(get_command_options(self.commands["extract"], args)))
             return "extract", self.commands["extract"], args
@@ -147,7 +148,7 @@ class RootGroup(click.Group):
         raise SettingsError(lookup.explain_unknown_name("command or feature", name, known, see=see))
 
     def main(self, *arguments: Any, **options: Any) -> Any:
-        logging.getLogger(PACKAGE).setLevel(logging.NOTSET)  # a program may run several commands
+        logging.getLogger(PACKAGE).setLevel(logging.NOTSET)  # undo `--verbose` from an earlier command in this process
         with handle_errors(as_json="--log-json" in sys.argv):
             try:
                 sys.exit(super().main(*arguments, **{**options, "standalone_mode": False}))

@@ -12,7 +12,10 @@ from ..messages import Message, Setting
 
 
 class _ListedSpellings(list[str]):
-    """An option's listed spellings. `in` also finds its aliases, so that click completes values after an alias."""
+    """The option names that help displays.
+
+    The `in` operator also matches the hidden aliases, so that click's shell completion recognizes them.
+    """
 
     def __init__(self, listed: Sequence[str], aliases: Sequence[str]) -> None:
         super().__init__(listed)

@@ -1,4 +1,4 @@
-"""`python main.py key=value …`: the command line of the reference tool (v-iashin/video_features), on this package.
+"""Implements `python main.py key=value …`, the command line of the reference tool (v-iashin/video_features).
 
 Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths="[a.mp4, b.mp4]"`. Only `null` and
 quotes are interpreted here; the settings parse the rest.
@@ -101,7 +101,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
-    """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
+    """Parse `key=value` arguments, which override the values in `config=FILE`.
+
+    Raises SettingsError for the `--key value` syntax. The message shows the equivalent `key=value` arguments.
+    """
     option = next((word for word in words if word.startswith("-")), None)
     if option is not None:
         raise _explain_options(option, words)
@@ -111,7 +114,8 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
             log.warning("%s is given more than once; %s=%s is used", key, key, value)
         values[key] = _parse_value(value)
     values = drop_empty_values(values)
-    if values.get(FEATURE_TYPE_KEY):  # open it before merging: a config file must not choose a model file to run
+    # Loading a model file runs its code, so do it before merging: only the command line may name such a file.
+    if values.get(FEATURE_TYPE_KEY):
         values[FEATURE_TYPE_KEY] = open_feature(values[FEATURE_TYPE_KEY])
     file = values.pop(CONFIG_KEY, None)
     if file is None:
@@ -163,6 +167,7 @@ def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
 
 
 def _has_default_flow(values: Mapping[str, Any]) -> bool:
+    """Return whether the arguments select I3D with optical flow, without choosing the flow model."""
     is_chosen = "flow_type" in values or "recipe" in values
     return values.get(FEATURE_TYPE_KEY) == "i3d" and values.get("streams") != "rgb" and not is_chosen
 

@@ -26,18 +26,19 @@ from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
 log = logging.getLogger(__name__)
 
 DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # in fp32, a CPU gains nothing from batching
-BF16_FRAMES_PER_BATCH = 8  # on a CPU, whose bf16 units otherwise wait for the weights to arrive from memory
+BF16_FRAMES_PER_BATCH = 8  # for bf16 on a CPU, where smaller batches are limited by reading the weights from memory
 LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
 MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch
 BYTES_PER_SMALL_PROCESS = 5 * 10**9  # if all models are small
 HOST_BYTES_PER_PROCESS = 4 * 10**9  # RAM for PyTorch, the CUDA libraries, a checkpoint and decoded frames
-MIN_FREE_BYTES = 2 * 10**9  # a GPU with less is full: a CUDA context and its kernels alone take up to 1 GB
+# A GPU with less free memory counts as full, because a CUDA context and its kernels alone take up to 1 GB.
+MIN_FREE_BYTES = 2 * 10**9
 # Device files of the GPUs that PyTorch supports: NVIDIA, NVIDIA Jetson, AMD, and any GPU under WSL.
 LINUX_GPU_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
 PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
-# From PyTorch, cuBLAS, cuDNN 9, and MPS (for a single tensor).
+# Substrings of the out-of-memory errors of PyTorch, cuBLAS, cuDNN 9 and MPS.
 OUT_OF_MEMORY_MESSAGES = ("out of memory", "_STATUS_ALLOC_FAILED", "_ALLOCATION_FAILED", "Invalid buffer size")
 DEVICE_NAME = re.compile(r"cpu|mps|cuda:[0-9]+")
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
@@ -49,7 +50,8 @@ class Device:
 
     type: Literal["cpu", "cuda", "mps"]
     index: int | None = None  # only for cuda
-    is_provisional: bool = field(default=False, compare=False)  # a model that does not work on it runs on the CPU
+    # True for an automatically chosen device that may not work. If a model fails on it, the model runs on the CPU.
+    is_provisional: bool = field(default=False, compare=False)
 
     def __str__(self) -> str:
         return self.type if self.index is None else f"{self.type}:{self.index}"
@@ -101,7 +103,7 @@ def _choose_default_device() -> Device:
 
 
 def _spell_indices(names: str) -> list[str]:
-    """Return `cuda:0` and `cuda:1` for "0,1"."""
+    """Split a comma-separated list of devices, and expand bare indices: "0,1" → ["cuda:0", "cuda:1"]."""
     return [f"cuda:{name}" if name.isdigit() else name for name in map(str.strip, names.split(","))]
 
 
@@ -116,7 +118,10 @@ def _explain_device_name(name: str) -> SettingsError:
 
 
 def _warn_if_full(gpu: Device) -> None:
-    """Warn about a full GPU. It is still used: a small model may fit, and a large model could take days on the CPU."""
+    """Warn if a GPU has almost no free memory.
+
+    The GPU is used anyway, because a small model may still fit, and a large model could take days on the CPU.
+    """
     import torch
 
     if get_free_bytes(gpu) + torch.cuda.memory_reserved(gpu.index) < MIN_FREE_BYTES:
@@ -153,10 +158,11 @@ def available_devices() -> list[Device]:
     gpus = [Device("cuda", index) for index in range(torch.cuda.device_count())]
     gpus = [gpu for gpu in gpus if str(gpu) not in unusable]
     if len(gpus) > 1:
-        # GPUs that have enough memory keep their order, so that a few bytes more or less do not change the default.
+        # Cap the sort key, so that GPUs with enough free memory stay in index order and the default is stable.
         gpus.sort(key=lambda gpu: min(get_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
         gpus.sort(key=_is_integrated)
-    if torch.backends.mps.is_available():  # also in virtual machines, where it cannot allocate
+    # MPS is provisional because it also appears in virtual machines, where it cannot allocate memory.
+    if torch.backends.mps.is_available():
         gpus.append(Device("mps", is_provisional=True))
     return [*gpus, CPU]
 
@@ -193,12 +199,12 @@ def unusable_gpus() -> dict[str, str]:
 
 
 def _find_unusable_amd_gpus() -> dict[str, str]:
-    """Return the AMD GPUs that fail to start or that PyTorch has no kernels for, as in most Ryzen processors."""
+    """Map each unusable AMD GPU to the reason: ROCm fails to start, or PyTorch has no kernels for the GPU."""
     import torch
 
     targets = [name.partition(":")[0] for name in torch.cuda.get_arch_list()]  # as in gfx90a:xnack-
-    # A target such as gfx11-generic or amdgcnspirv covers GPUs that it does not name.
-    names_all_gpus = bool(targets) and all(re.fullmatch("gfx[0-9a-f]+", target) for target in targets)
+    # Generic targets, such as gfx11-generic, support many GPUs. With those targets, the check by name is skipped.
+    has_only_specific_targets = bool(targets) and all(re.fullmatch("gfx[0-9a-f]+", target) for target in targets)
     reasons = {}
     for index in range(torch.cuda.device_count()):
         try:
@@ -207,7 +213,7 @@ def _find_unusable_amd_gpus() -> dict[str, str]:
             reasons[f"cuda:{index}"] = f"ROCm does not start ({one_line_message(error)}). Check it with rocminfo"
             continue
         architecture = gpu.gcnArchName.partition(":")[0]
-        if names_all_gpus and architecture not in targets:
+        if has_only_specific_targets and architecture not in targets:
             reasons[f"cuda:{index}"] = (
                 f"the installed PyTorch has no kernels for {gpu.name} ({architecture}). Install a build that has them, "
                 "or set HSA_OVERRIDE_GFX_VERSION to a compatible architecture"
@@ -333,6 +339,7 @@ def _get_free_bytes_by_gpu() -> dict[str, int]:
 
 
 def _drop_full_gpus(free_bytes: dict[str, int]) -> dict[str, int]:
+    """Return the entries of `{GPU: free bytes}` that have enough memory for a worker process."""
     # If another GPU has room, a GPU with little free memory probably drives the display or runs another job.
     has_room = any(size >= BYTES_PER_SMALL_PROCESS for size in free_bytes.values())
     required = BYTES_PER_SMALL_PROCESS if has_room else MIN_FREE_BYTES

@@ -1,4 +1,4 @@
-"""Reports each step of a model that needs PyTorch on every run, although it normally would not."""
+"""Warns when preprocessing, tokenization or inference falls back to PyTorch, and records this for `doctor`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ class Conversion(TypedDict):
 
 
 def cacheable_conversion(convert: Callable[P, dict[str, Any]]) -> Callable[P, Conversion]:
-    """Make a function return its result or its ConversionError as JSON, so that later runs need not import PyTorch."""
+    """Wrap a function so that it returns a `Conversion`, which holds either its result or its ConversionError.
+
+    A failure can then be cached on disk like a result, so that later runs do not repeat the attempt.
+    """
 
     @wraps(convert)
     def record(*arguments: P.args, **options: P.kwargs) -> Conversion:

@@ -14,7 +14,8 @@ from .devices import is_out_of_memory
 
 T = TypeVar("T")
 
-# Shared by all models, as concurrent passes slow each other down. Reentrant, as MPS also holds it around a pass.
+# All models share this lock, because concurrent passes slow each other down. The lock is reentrant because on MPS, the
+# caller of a pass already holds it.
 _lock = threading.RLock()
 
 
@@ -34,13 +35,14 @@ def exclusive_forward() -> Iterator[None]:
             yield
         except RuntimeError as error:
             if is_out_of_memory(error):
-                traceback.clear_frames(error.__traceback__)  # their locals keep the activations alive
+                # The traceback's local variables keep the activations alive.
+                traceback.clear_frames(error.__traceback__)
                 gc.collect()  # a failed video's error and its encodings form a reference cycle
             raise
 
 
 def retry_on_oom(function: Callable[[], T]) -> T:
-    """Call a function that allocates memory on a GPU. If memory runs out, retry once between two passes."""
+    """Call a function that allocates GPU memory. If memory runs out, retry once while no forward pass is running."""
     try:
         return function()
     except RuntimeError as error:

@@ -1,4 +1,7 @@
-"""Configures PyTorch's CUDA allocator. Its settings apply to a whole process, so only our own processes are changed."""
+"""Configures PyTorch's CUDA allocator.
+
+The settings are process-wide, so they are applied only in this package's own processes, never in a user's program.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +23,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 OPTION_VARIABLES = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
-# Otherwise, a small tensor that outlives a pass can land in a cached block of gigabytes, which can then be neither
-# reused as a whole nor freed. `expandable_segments` also prevents that, but Windows lacks it, and it fails with some
-# drivers: https://github.com/pytorch/pytorch/issues/192330
+# Keep the allocator from splitting large blocks. Otherwise, a small, long-lived tensor can occupy part of a block of
+# several gigabytes, which can then be neither reused as a whole nor freed. `expandable_segments` would also help, but
+# Windows lacks it, and it fails with some drivers: https://github.com/pytorch/pytorch/issues/192330
 DEFAULT_OPTIONS = "max_split_size_mb:512"
 USABLE_GPU_FRACTION = 0.9  # the rest is for what PyTorch does not count, such as kernels and decoded frames
 WSL_GPU_FILE = Path("/dev/dxg")
@@ -52,13 +55,13 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     if "per_process_memory_fraction" in user_options:
         return
     if processes > 1:
-        # After a restart, the other processes may already hold their shares, so do not go by free memory alone.
-        budget = min(BYTES_PER_PROCESS, total / processes)
+        # Guarantee a minimum: a restarted worker sees little free memory, because the other workers are running.
+        min_bytes = min(BYTES_PER_PROCESS, total / processes)
     elif _driver_spills():
-        budget = min(MIN_FREE_BYTES, total)
+        min_bytes = min(MIN_FREE_BYTES, total)
     else:
         return
-    limit = USABLE_GPU_FRACTION * max(get_free_bytes(device) / processes, budget)
+    limit = USABLE_GPU_FRACTION * max(get_free_bytes(device) / processes, min_bytes)
     log.debug("Limiting this process, one of %d on %s, to %s", processes, device, format_gigabytes(limit))
     torch.cuda.set_per_process_memory_fraction(limit / total, device.index)
     if processes == 1:
@@ -80,7 +83,11 @@ def _set_options(options: str) -> None:
 
 
 def retry_with_spilling(function: Callable[[], T]) -> T:
-    """Call a function whose work cannot be split. If GPU memory runs out, let the driver use system RAM from now on."""
+    """Call a function that needs GPU memory and cannot use a smaller batch.
+
+    If it exceeds the limit that `configure_allocator` sets on Windows and WSL, remove the limit and retry. The driver
+    may then use system RAM as GPU memory.
+    """
     limited = _limited_against_spilling.copy()  # another thread may lift the limit meanwhile
     try:
         return retry_on_oom(function)

@@ -1,4 +1,4 @@
-"""Estimates how many inputs a model has left in a run, which decides whether converting it pays off."""
+"""Estimates how many more inputs a model will get, to decide whether converting it to OpenVINO is worthwhile."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ MIN_WINDOWS = 8  # fewer windows are too small a sample to extrapolate to the wh
 
 
 class InputForecast:
-    """Extrapolates from the windows that the decoder has queued so far.
+    """Extrapolates a run's number of model inputs from the windows (frames, clips or audio) decoded so far.
 
     Attributes:
-        num_started: The inputs that the model has computed, or is computing.
+        num_started: The number of inputs that the model has processed or is processing.
     """
 
     def __init__(self) -> None:
@@ -22,7 +22,11 @@ class InputForecast:
         self._num_expected_videos = 0
 
     def start_video(self, num_run_videos: int | None) -> None:
-        """Count a new video. Expect at most as many videos again: later videos may be skipped or run elsewhere."""
+        """Count a new video. `num_run_videos` is the run's total, if known.
+
+        The forecast covers at most twice as many videos as have started, because later videos may be skipped or go to
+        other workers.
+        """
         self._num_earlier_windows += self._num_windows
         self._num_windows = 0
         self._num_videos += 1
@@ -43,5 +47,8 @@ class InputForecast:
         self._num_expected = self._num_expected_videos * windows_per_video * self._inputs_per_window
 
     def estimate_remaining(self) -> float:
-        """Return the expected number of further inputs. After exceeding the forecast by n inputs, expect n more."""
+        """Return the expected number of further inputs.
+
+        If the run has already exceeded the forecast by n inputs, assume that another n will follow.
+        """
         return abs(self._num_expected - self.num_started)

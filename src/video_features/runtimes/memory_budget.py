@@ -25,9 +25,10 @@ from .timing import timed
 
 log = logging.getLogger(__name__)
 
-DEFAULT_MEMORY_DIVISOR = 4  # the models, their activations and other programs need the other three quarters
+# The default limit is a quarter of the RAM, which leaves the rest to the models and to other programs.
+DEFAULT_MEMORY_DIVISOR = 4
 DEFAULT_CPUS_PER_WORKER = 4.0  # with engine=ray, without a GPU
-COLLECT_AFTER_WAITS = 20  # two seconds in which nothing was released
+COLLECT_AFTER_WAITS = 20  # collect garbage after this many polls (2 s) in which no memory was released
 FALLBACK_BYTES = 8 * 10**9  # if the system does not report its memory
 
 
@@ -43,7 +44,8 @@ class MemoryReservation:
         freed = self._freed
         if freed is not None:
             self._freed = None
-            freed.put(self)  # a queue, because `__del__` may run at any moment, even while the lock is held
+            # Use a queue instead of the budget's lock, because `__del__` may run while this thread holds that lock.
+            freed.put(self)
 
     def __del__(self) -> None:
         self.release()
@@ -74,7 +76,8 @@ class MemoryBudget:
     def reserve_frames(self, size: int) -> MemoryReservation:
         """Count the bytes of frames that are about to be preprocessed, waiting until they fit.
 
-        This waits only for the preprocessing of other frames: a batch may need more frames before it can run.
+        If no other frames are awaiting preprocessing, the frames are accepted even beyond the limit. Waiting could then
+        deadlock, because the memory may be held by a batch that needs these frames before it can run.
         """
         if not self._try_reserve_frames(size):
             with timed("waiting for memory"):
@@ -139,7 +142,7 @@ on_fork(in_child=_forget_reservations)
 
 
 def set_memory_limit(run: RunSettings) -> None:
-    """Set this process's limit to `memory_limit`, or else to its share of the default among the run's processes."""
+    """Set this process's memory limit to `run.memory_limit`, or else to an equal share of the default limit."""
     if run.engine == "ray":
         per_worker = run.cpus_per_worker or DEFAULT_CPUS_PER_WORKER
         processes = max(1, int(available_cpus() / per_worker))

@@ -41,7 +41,7 @@ class ModelRunner:
     """Runs a model in the requested runtime. If a batch exceeds GPU memory, the batch size is halved from then on.
 
     A model's very first run starts in PyTorch, because converting it to OpenVINO takes longer than a short video does.
-    The runner converts the model as soon as `forecast` expects enough further inputs to repay the conversion.
+    The runner converts the model once `forecast` expects enough further inputs to make up for the conversion time.
 
     With `head`, the model's second output is an embedding, from which `head` computes the logits.
     """
@@ -52,7 +52,8 @@ class ModelRunner:
         self.precision = placement.precision
         self._spec, self._placement = spec, placement
         self._pid = os.getpid()
-        self._locks: dict[int, threading.Lock] = {}  # by process, so that no lock is inherited while it is held
+        # One lock per process ID, because a lock that is inherited through a fork may be held forever.
+        self._locks: dict[int, threading.Lock] = {}
         self._max_batch_size = sys.maxsize
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
         self._start_conversion: StartConversion | None = None
@@ -94,7 +95,10 @@ class ModelRunner:
         self._pid = os.getpid()
 
     def defer_conversions(self, start_conversion: StartConversion | None) -> None:
-        """Let another process convert the model while passes run in PyTorch. With None, passes wait for conversion."""
+        """Set the function that converts the model to OpenVINO in the background, while PyTorch runs the batches.
+
+        With None, a batch waits until the model has been converted.
+        """
         self._start_conversion = start_conversion
         self._use_runtime(self._runtime)
 
@@ -196,7 +200,7 @@ def starts_in_pytorch(cache_key: str, placement: Placement) -> bool:
 
 
 def may_defer_conversion(placement: Placement) -> bool:
-    """Return whether OpenVINO is our choice and not the user's, so that PyTorch may stand in for it."""
+    """Return whether PyTorch may run a model until its conversion, which requires that `auto` selected OpenVINO."""
     if placement.runtime != "auto" or os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
         return False
     return resolve_runtime(placement) == "openvino"
@@ -280,7 +284,7 @@ def has_native_bf16(device: Device) -> bool:
 
 
 def _build_for(device: Device, spec: ModelSpec) -> nn.Module:
-    """Build a model. If the user's code calls `.cuda()`, that means `device`, and not the first GPU."""
+    """Build a model with `device` as the current CUDA device, so that `.cuda()` in user code selects that GPU."""
     if device.type != "cuda":
         return spec.build()
     import torch

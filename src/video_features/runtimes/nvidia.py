@@ -1,7 +1,8 @@
 """Queries NVIDIA's driver for its GPUs, and matches them with builds of PyTorch.
 
-PyTorch reports no compute mode, and nothing at all if the driver is too old for it. These calls of the CUDA driver API
-number the GPUs as PyTorch does, and create no context, so a GPU in exclusive mode stays free for a worker process.
+PyTorch does not report a GPU's compute mode, and reports no GPU at all if the driver is too old. This module therefore
+calls the CUDA driver API, which numbers the GPUs as PyTorch does. The calls create no CUDA context, so a GPU in
+exclusive mode stays free for a worker process.
 CUDA reports free memory only within a context, so free memory comes from NVML, the library behind nvidia-smi.
 """
 
@@ -19,7 +20,7 @@ log = logging.getLogger(__name__)
 
 COMPUTE_MODE, CAPABILITY_MAJOR, CAPABILITY_MINOR = 20, 75, 76  # CUdevice_attribute in cuda.h
 PROHIBITED, EXCLUSIVE_PROCESS = 2, 3  # CUcomputemode
-# uv's name of a build, the CUDA version that the driver must support, and the compute capabilities. Newest first.
+# PyTorch builds as (uv's `--torch-backend`, the driver's minimum CUDA version, compute capabilities), newest first.
 TORCH_BUILDS = (
     ("cu132", (13, 0), range(75, 130)),
     ("cu126", (12, 0), range(50, 100)),  # until PyTorch 2.14
@@ -81,7 +82,7 @@ def query_gpus() -> list[NvidiaGpu]:
 
 
 def _query_uuid(driver: ctypes.CDLL, device: int) -> UUID | None:
-    # For a MIG instance, the first version of this function returns the UUID of the whole card.
+    # The older `cuDeviceGetUuid` is no substitute: for a MIG partition, it returns the UUID of the whole card.
     if not hasattr(driver, "cuDeviceGetUuid_v2"):
         return None
     uuid = ctypes.create_string_buffer(16)

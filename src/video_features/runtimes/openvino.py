@@ -60,8 +60,9 @@ class _PendingConversion:
 class OpenVinoRuntime:
     """A `Runtime` that compiles the model for each method and batch shape.
 
-    If OpenVINO cannot run the model, it warns and switches to `fallback`, which gets the model if it is already built.
-    With `start_conversion`, `fallback` also runs each new shape until another process has converted the model for it.
+    `fallback` creates a PyTorch runtime, and receives the model if it is already built. If OpenVINO cannot run the
+    model, this runtime warns and uses the PyTorch runtime instead.
+    If `start_conversion` is set, PyTorch also runs each new input shape until a background process has converted it.
     """
 
     start_conversion: StartConversion | None = None
@@ -94,7 +95,7 @@ class OpenVinoRuntime:
         # Infer requests by shape, the least recently used first. Each serves one thread at a time.
         self._compiled: OrderedDict[str, SimpleQueue[Any]] = OrderedDict()
         self._unsupported_shapes: set[str] = set()
-        # Further sessions would only wait for a request, each with a key-value cache of its own.
+        # Allow one session per infer request. More sessions would only wait, while each holds a key-value cache.
         self._session_slots = threading.Semaphore(self._concurrency()[0])
         mark_openvino_used(self)
 
@@ -159,7 +160,7 @@ class OpenVinoRuntime:
         """Return the infer requests for a batch's shape, compiling if needed, or None if PyTorch must run the batch."""
         shapes: list[list[Any]] = [[str(leaf.dtype), *leaf.shape] for leaf in leaves]
         is_unusual = self._has_unusual_length(leaves)
-        if is_unusual:  # all such lengths share one model, whose last axis is dynamic
+        if is_unusual:  # all lengths other than `usual_length` share one compiled model, whose last axis is dynamic
             shapes = [[*shape[:-1], None] for shape in shapes]
         shape = json.dumps([method, shapes])
         with self._compile_lock:
@@ -183,7 +184,11 @@ class OpenVinoRuntime:
             return self._compiled[shape]
 
     def _defer_conversion(self, shape: str, method: str, batch: Any) -> bool:
-        """Advance the conversions in the background, one at a time. Return whether PyTorch has to run this batch."""
+        """Return whether PyTorch must run this batch, because the OpenVINO model for its shape is not ready yet.
+
+        Also starts the next background step: compiling a finished conversion, or converting this shape. Only one shape
+        is converted at a time.
+        """
         if self.start_conversion is None:
             return False
         pending = self._pending
@@ -191,6 +196,7 @@ class OpenVinoRuntime:
             pending.is_compiling = True
             threading.Thread(target=self._compile_pending, args=(pending.shape,)).start()
         if self._cache.contains(shape):
+            # The shape is converted. Load it now, unless the background thread is responsible for compiling it.
             return pending is not None and pending.shape == shape
         if pending is None:
             log.debug("Converting %s to OpenVINO for %s in the background", self._spec.model, shape)
@@ -198,7 +204,7 @@ class OpenVinoRuntime:
         return True
 
     def _compile_pending(self, shape: str) -> None:
-        compiled = self._load(shape)  # outside the lock, which every pass takes
+        compiled = self._load(shape)  # compile outside the lock, so that forward passes can continue
         with self._compile_lock:
             if compiled is None:
                 self._unsupported_shapes.add(shape)
@@ -215,7 +221,7 @@ class OpenVinoRuntime:
         self._get_requests(method, batch, list(iter_leaves(batch)))
 
     def _evict(self, method: str) -> None:
-        """Make room for another shape. A running pass keeps its compiled model alive."""
+        """Drop a method's least recently used compiled model if the limit is reached. Running passes are unaffected."""
         shapes = [shape for shape in self._compiled if json.loads(shape)[0] == method]
         if len(shapes) >= MAX_COMPILED_SHAPES:
             del self._compiled[shapes[0]]
@@ -244,7 +250,10 @@ class OpenVinoRuntime:
         return self._cache.load(shape, self._compile_file)
 
     def _compile_file(self, xml: Path) -> Any:
-        """Compile a cached model, then release the pages of its weights file, because compiling copies most weights."""
+        """Compile a cached model.
+
+        Compiling copies most weights, so the memory-mapped weights file is paged out afterward to save RAM.
+        """
         with xml.with_suffix(".bin").open("rb") as file:
             if not hasattr(mmap, "MADV_DONTNEED") or not file.read(1):  # Windows, or a model without weights
                 return self._compile(_get_core().read_model(xml), self._precision)
@@ -256,7 +265,7 @@ class OpenVinoRuntime:
         return compiled
 
     def _convert_once(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
-        """Convert the model, or take the conversion of another process that has started first."""
+        """Convert and compile the model. If another process is already converting it, wait and load that result."""
         with self._cache.lock_conversion(shape, self._spec.model):
             compiled = self._load(shape) if self._cache.contains(shape) else None
             if compiled is None:
@@ -315,7 +324,7 @@ def _is_forward_shape(shape: str, size: int) -> bool:
 
 @cache
 def _get_core() -> Any:
-    """Return the OpenVINO core after one inference.
+    """Return the shared `openvino.Core`, warmed up by running a trivial model.
 
     The first inference of a process initializes tables in OpenVINO's Python bindings. Two threads that run their first
     inference at the same time deadlock: one holds the guard of a C++ static, the other the GIL (seen in 2026.4).

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 MODEL_XML = "network.xml"  # OpenVINO writes the weights to network.bin in the same folder
 MANIFEST = "manifest.json"  # the shape, and the digests of the other files
-LOCK_FOLDER = "locks"  # apart from the entries, which may be evicted at any time
+LOCK_FOLDER = "locks"  # lock files are kept outside the cache entries, which may be evicted at any time
 
 
 class OpenVinoCache:
@@ -88,10 +88,10 @@ class OpenVinoCache:
 
     @contextmanager
     def lock_conversion(self, shape: str, model_name: str) -> Iterator[None]:
-        """Wait if another process is converting this shape. Otherwise, make other processes wait for the block.
+        """Hold a lock across processes while converting a shape, or wait for the process that holds the lock.
 
-        A process that has waited does not keep the lock. If the conversion cannot be cached, the waiting processes
-        therefore do not try it one after another.
+        A process that had to wait runs the block without the lock. Normally it finds the model in the cache by then. If
+        caching has failed, all waiting processes convert in parallel instead of one after another.
         """
         path = cache_folder() / LOCK_FOLDER / f"{self._folder.name}-{self._get_entry(shape).name}.lock"
         has_waited = False
@@ -102,7 +102,8 @@ class OpenVinoCache:
             log.info("Waiting for another process to convert %s to OpenVINO (first run only)", model_name)
 
         with ExitStack() as lock:
-            with log_and_ignore(OSError, log, "Converting without a lock"):  # a read-only cache, or a stopped process
+            # Locking fails if the cache is read-only, or if the lock's holder is suspended.
+            with log_and_ignore(OSError, log, "Converting without a lock"):
                 path.parent.mkdir(parents=True, exist_ok=True)
                 lock.enter_context(file_lock(path, report_wait))
             if has_waited:

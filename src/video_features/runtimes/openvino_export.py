@@ -29,19 +29,22 @@ from .thread_pools import limit_torch_threads
 
 log = logging.getLogger(__name__)
 
-# Relative to PyTorch's largest output, and absolute for outputs near zero, such as the flow between two equal frames.
+# (relative, absolute) tolerances for comparing a converted model with PyTorch. The relative tolerance is a fraction of
+# the largest output value. The absolute tolerance is for outputs near zero, such as the flow between equal frames.
 TOLERANCES = (2e-4, 1e-6)
 LOOSE_TOLERANCES = (1e-2, 1e-3)
-AMPLIFYING_OPERATIONS = ("GridSample", "Round")  # flow models sample at their own estimates, and VGGish quantizes
-MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
+# Operations that amplify rounding errors, as in optical flow models and VGGish. Such models get LOOSE_TOLERANCES.
+AMPLIFYING_OPERATIONS = ("GridSample", "Round")
+MASKED_LOGIT = -1e30  # a finite substitute for -inf in attention masks
 MAX_UNROLLED_BATCH = 64
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
 
 
 class _ResizeAsMatmul(TorchFunctionMode):
-    """Exports antialiased resizing as `rows @ x @ columns.T`, with matrices that PyTorch computes in a real pass.
+    """Replaces antialiased `interpolate` with the equivalent matrix product `rows @ x @ columns.T` during export.
 
-    OpenVINO resizes constants, such as position embeddings, wrongly with this filter. It folds the product exactly.
+    OpenVINO computes wrong values when it resizes a constant, such as a position embedding, with antialiasing. The
+    matrices are recorded in an ordinary forward pass, which must run before the export.
     """
 
     def __init__(self) -> None:
@@ -54,14 +57,17 @@ class _ResizeAsMatmul(TorchFunctionMode):
             key = repr((images.shape, kwargs))
             if not torch.compiler.is_compiling():
                 self._matrices[key] = [_compute_resize_matrix(images, axis, kwargs) for axis in (-2, -1)]
-            elif key in self._matrices:  # not for a dynamic size
+            elif key in self._matrices:  # no matrices were recorded if the size is dynamic
                 rows, columns = (torch.tensor(matrix, dtype=images.dtype) for matrix in self._matrices[key])
                 return rows @ images @ columns.T
         return func(*args, **kwargs)
 
 
 def _compute_resize_matrix(images: Tensor, axis: int, options: dict[str, Any]) -> Array:
-    """Return (new length, old length), by resizing the height of an identity matrix as `options` resize this axis."""
+    """Return the matrix (new length, old length) that resizes one axis like `interpolate(images, **options)`.
+
+    Resizing is linear, so the matrix is the result of resizing the height of an identity matrix.
+    """
     length = images.shape[axis]
     if options["size"] is None:
         name, same_width = "scale_factor", 1.0
@@ -91,7 +97,8 @@ class _FlatMethod(nn.Module):
                 outputs = getattr(self.model, self._method)(batch)
         except GuardOnDataDependentSymNode:  # for this error, `torch.export` would print the whole graph
             raise RuntimeError("its control flow depends on the input values") from None
-        return tuple(output * 1 for output in iter_leaves(outputs))  # OpenVINO 2026.4 fails if two outputs are one node
+        # Multiplying by 1 gives each output its own graph node. OpenVINO 2026.4 fails if two outputs share a node.
+        return tuple(output * 1 for output in iter_leaves(outputs))
 
 
 def export_to_openvino(
@@ -99,8 +106,8 @@ def export_to_openvino(
 ) -> tuple[Any, list[Array]]:
     """Convert a method for the shape of `batch`, whose arrays are `leaves`. Also returns PyTorch's outputs for it.
 
-    With `traced_length`, the last axis is dynamic. It is traced at that length, so that the returned outputs test
-    a different length.
+    With `traced_length`, the converted model accepts any length on the last axis. It is traced at `traced_length`
+    instead of the batch's length, so that verifying it on the batch tests a length that it was not traced with.
     """
     flat = _FlatMethod(model, method, batch).eval().requires_grad_(False)
 
@@ -140,7 +147,7 @@ def export_to_openvino(
 
 @contextmanager
 def _without_stack_traces() -> Iterator[None]:
-    """Record no Python stack for each traced operation, which takes a third of the tracing time."""
+    """Stop PyTorch from recording a stack trace for each traced operation. This saves a third of the tracing time."""
     before = getattr(fx_config, "do_not_emit_stack_traces", False)  # older versions of PyTorch lack and ignore it
     fx_config.do_not_emit_stack_traces = True
     try:
@@ -153,7 +160,8 @@ def _without_stack_traces() -> Iterator[None]:
 def _without_decomposition_warnings() -> Iterator[None]:
     """Hide OpenVINO 2026.4's warnings about operators that a newer PyTorch has dropped.
 
-    OpenVINO calls the root logger, which would install a default handler. The placeholder handler prevents that.
+    OpenVINO logs to the root logger, which makes Python install a permanent default handler if there is no handler. A
+    temporary `NullHandler` prevents that.
     """
 
     def is_relevant(record: logging.LogRecord) -> bool:
@@ -201,8 +209,8 @@ def _soften_attention_masks(model: Any) -> None:
 def prevent_unrolled_sampling(model: Any) -> None:
     """Make the large batch of a `grid_sample` dynamic, so that OpenVINO compiles a loop over it.
 
-    For a static batch, its x86 kernel repeats the machine code for each item. RAFT has one item per pixel of its
-    feature map, which at 720p would take 2 GB of code and 20 s in every run.
+    For a static batch size, OpenVINO's x86 kernel repeats its machine code for each batch item. RAFT has one item per
+    pixel of its feature map, so at 720p, every run would spend 20 s generating 2 GB of code.
     """
     hide_shape = cache(_hide_shape)
     for node in model.get_ordered_ops():
@@ -217,14 +225,20 @@ def prevent_unrolled_sampling(model: Any) -> None:
 
 
 def _hide_shape(x: Any) -> Any:
-    """Reshape to the same shape, plus a zero that the compiler cannot predict."""
+    """Return `x` with the same values, but with a shape that OpenVINO treats as dynamic.
+
+    `x` is reshaped to its own shape plus `int(x[0] < x[0])`. That term is always 0, but the compiler cannot know this.
+    """
     first = opset.gather_nd(x, np.zeros((1, len(x.shape)), np.int64))
     zero = opset.convert(opset.less(first, first), Type.i64)
     return opset.reshape(x, opset.add(zero, np.array(list(x.shape), np.int64)), special_zero=False)
 
 
 def verify_export(model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
-    """Raise RuntimeError if a converted model disagrees with PyTorch. Compile it in fp32: bf16 would hide errors."""
+    """Raise RuntimeError if a converted model's outputs differ from PyTorch's `expected` outputs.
+
+    `compiled` must use fp32, because the rounding errors of bf16 would hide conversion errors.
+    """
     outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
     amplifies_errors = any(node.get_type_name() in AMPLIFYING_OPERATIONS for node in model.get_ops())
     relative, absolute = LOOSE_TOLERANCES if amplifies_errors else TOLERANCES

@@ -7,9 +7,9 @@ computed in tiles of 4 pixels per axis. Along one axis, a kernel of size 3 then 
     tiles     0 a b c d e           ─ transform ─  6 values × 6 transformed weights  ─ transform ─  A B C D
                       d e f g h 0                                                                   E F G H
 
-Along two axes, it takes 36 instead of 144. The products are needed for each pair of an input and an output channel, but
-the transforms only for each channel, so wide layers gain most. The transforms amplify rounding errors: up to 1e-5 of
-the largest value in fp32, and too much in bf16.
+Along two axes, a tile takes 36 products instead of 144. The products are needed for each pair of an input and an output
+channel, but the transforms only once per channel, so wide layers gain most. The transforms amplify rounding errors to
+as much as 1e-5 of the largest value in fp32. In bf16 the errors would be too large, so only fp32 models are rewritten.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from openvino import Model, Node, Output, Type
 from .base import Array
 
 TILE_SIZE = 4
-# By kernel size. Pairs of reciprocal points keep the transforms well conditioned.
+# The Toom-Cook interpolation points for each kernel size. Reciprocal pairs keep the transforms well conditioned.
 INTERPOLATION_POINTS = {
     3: (0, 2 / 3, -2 / 3, 3 / 2, -3 / 2),
     4: (1, -1, 1 / 2, -1 / 2, 2, -2),
@@ -37,10 +37,12 @@ INTERPOLATION_POINTS = {
 }
 MAX_TILED_AXES = 2  # tiling a third axis would cost more in transforms than it saves
 TRANSFORM_COST = 60  # moving and transforming one value takes as long as this many multiplications (AVX2)
-MAX_RELATIVE_COST = 0.8  # leaves a margin for other CPUs
-MIN_TILES = 32  # with fewer tiles, the time goes into reading the weights, which grow up to fourfold
-MAX_STEM_CHANNELS = 4  # of an image or a flow field; removing the stride of a wider input is slow
-CHUNK_BYTES = 16 * 2**20  # of transformed tiles, which should stay in the CPU's cache
+MAX_RELATIVE_COST = 0.8  # rewrite only if the estimated cost falls to this fraction, as the estimate varies by CPU
+# With fewer tiles, reading the transformed weights, which are up to four times as large, costs more than is saved.
+MIN_TILES = 32
+# A convolution of stride 2 is rewritten only if it has at most this many input channels, like a model's first layer.
+MAX_STEM_CHANNELS = 4
+CHUNK_BYTES = 16 * 2**20  # tiles are processed in chunks of about this size, to stay in the CPU's cache
 MAX_CHUNKS = 128  # per model, because each chunk takes milliseconds to compile, in every run
 
 
@@ -123,7 +125,11 @@ def _find_convolutions(model: Model, *, stride: int) -> Iterator[Node]:
 
 
 def _remove_stride(node: Node) -> Node:
-    """Express stride 2 as stride 1 on blocks of 2 pixels per axis: I3D's 7×7×7 on 3 channels becomes 4×4×4 on 24."""
+    """Return an equivalent convolution of stride 1 for a convolution of stride 2.
+
+    Each block of 2 pixels per axis is moved into the channels (space-to-depth). For example, I3D's 7×7×7 kernel on 3
+    channels becomes a 4×4×4 kernel on 24 channels.
+    """
     weights = node.input_value(1).get_node().get_data()
     channels_out, channels_in, *kernel_size = weights.shape
     rank = len(kernel_size)
@@ -131,13 +137,14 @@ def _remove_stride(node: Node) -> Node:
     extra = [size % 2 for size in kernel_size]  # zeros that make the kernel even
     attributes = node.get_attributes()
 
-    # Copying by a convolution also pads, and puts the channels last in memory.
+    # Do the space-to-depth step as a convolution with one-hot weights, which also pads and outputs channels-last.
     selection = _constant(np.eye(channels_in * 2**rank).reshape(-1, channels_in, *twos))
     pads_end = np.add(attributes["pads_end"], extra).tolist()
     blocks = opset.convolution(node.input_value(0), selection, twos, attributes["pads_begin"], pads_end, ones)
 
     weights = np.pad(weights, [(0, 0), (0, 0), *((0, count) for count in extra)])
-    phases = [weights]  # in the end, one kernel for each pixel of a block
+    # Split the kernel into even and odd positions along each axis, which gives one kernel per pixel of a block.
+    phases = [weights]
     for axis in range(2, weights.ndim):
         even = np.arange(0, weights.shape[axis], 2)
         phases = [phase.take(indices, axis) for phase in phases for indices in (even, even + 1)]
@@ -174,9 +181,10 @@ def _is_profitable(layer: Layer, nodes: Sequence[Node]) -> bool:
 
 
 def _compute_transforms(kernel_size: int) -> Transforms:
-    """Derive the matrices of one axis, by Toom-Cook.
+    """Compute the Winograd transform matrices for one axis with the Toom-Cook method.
 
-    A product of polynomials is the interpolation of the products of their values, and a convolution is its transpose.
+    Toom-Cook multiplies two polynomials by evaluating both at fixed points, multiplying the values, and interpolating.
+    Transposing these linear maps turns the polynomial product into the sliding dot product of a convolution layer.
     """
     points = INTERPOLATION_POINTS[kernel_size]
 
@@ -211,7 +219,8 @@ def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Nod
     for indices in np.array_split(all_indices, num_chunks):
         tiles = opset.gather(pixels, indices.reshape(-1, values_per_tile), 0)
         tiles = opset.matmul(input_transform, tiles, False, False)
-        # An image with one pixel per tile, and one group of channels per value. Its width is the direct axis, if any.
+        # Multiply by the weights with a grouped convolution, in which each tile is a pixel and each position within a
+        # tile is a group. If the kernel has an untiled axis, that axis is the image's width.
         image = _channels_first(_reshape(tiles, 1, -1, indices.shape[-2], values_per_tile * channels_in))
         image = opset.group_convolution(image, weights, [1, 1], [0, before], [0, after], [1, 1])
         tiles = _reshape(_channels_last(image), -1, values_per_tile, channels_out)
@@ -220,7 +229,7 @@ def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Nod
 
 
 def _assemble_outputs(layer: Layer, tiles: Node, num_siblings: int) -> Iterator[Node]:
-    """Output tiles → (B, channels out, *size) for each sibling."""
+    """Rearrange the output tiles into a tensor (B, channels out, *size) for each of the merged convolutions."""
     shape = (layer.batch_size, *layer.output_size)
     positions = np.argsort(_index_output_tiles(layer), axis=None)[: math.prod(shape)].reshape(shape).astype(np.int32)
     pixels = _reshape(tiles, -1, layer.channels_out)
@@ -228,7 +237,7 @@ def _assemble_outputs(layer: Layer, tiles: Node, num_siblings: int) -> Iterator[
     identity = _constant(np.ones((layer.channels_out, 1, 1, *ones)))
     for sibling in range(num_siblings):
         output = _channels_first(opset.gather(pixels, positions * num_siblings + sibling, 0))
-        # After a convolution, OpenVINO keeps the channels last in memory, and fuses the bias and the activation.
+        # This identity convolution makes OpenVINO stay channels-last, and fuse the following bias and activation.
         yield opset.group_convolution(output, identity, ones, zeros, zeros, ones)
 
 
@@ -270,7 +279,7 @@ def _reshape(x: Node, *shape: int) -> Node:
 
 
 def _channels_last(x: Node | Output) -> Node:
-    """Beside a convolution, this transpose and its inverse copy nothing: the channels are already last in memory."""
+    """Move the channels to the last axis. Next to a convolution this is free, as they are already last in memory."""
     batch, channels, *others = range(len(x.shape))
     return opset.transpose(x, np.array([batch, *others, channels]))
 

@@ -25,11 +25,12 @@ from .timing import timed
 
 log = logging.getLogger(__name__)
 
-PREPROCESSING_DEVICES = ("cuda",)  # these also preprocess frames, from many threads; on a CPU, PIL and NumPy are faster
+# The device types on which PyTorch also preprocesses frames. On a CPU, PIL and NumPy are faster.
+PREPROCESSING_DEVICES = ("cuda",)
 # Two threads that use such a device at once abort the process: https://github.com/pytorch/pytorch/issues/197805
 NOT_THREAD_SAFE = ("mps",)
 DTYPES = dict(zip(PRECISIONS, (torch.float32, torch.bfloat16, torch.float16), strict=True))
-LAYOUT_ERROR = re.compile(r"view|stride|contiguous")  # PyTorch has no exception class for it
+LAYOUT_ERROR = re.compile(r"view|stride|contiguous")  # matches the RuntimeErrors that a channels-last tensor can cause
 CHANNELS_LAST_FORMATS = {4: torch.channels_last, 5: torch.channels_last_3d}
 
 
@@ -105,7 +106,7 @@ class TorchRuntime:
                     self._is_channels_last = True
 
     def _run(self, method: str, inputs: Sequence[Any]) -> Any:
-        # Outside the lock, so that the copy overlaps with another pass.
+        # Copy the inputs to the device before taking the lock, so that the copy overlaps with another thread's pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))
         with exclusive_forward():
             try:
@@ -165,11 +166,11 @@ def _as_array(tensor: Tensor) -> Array:
 
 
 def copy_to_host(tensor: Tensor) -> Array:
-    """Return a tensor's values. Unlike `Tensor.cpu`, this leaves the core to other threads while a GPU computes."""
+    """Return a tensor as a NumPy array. Unlike `Tensor.cpu`, this sleeps instead of busy-waiting for the GPU."""
     if tensor.device.type != "cuda":
         return tensor.cpu().numpy()
     with torch.cuda.device(tensor.device):
-        # Queued before waiting: afterwards, the copy could end up behind the next pass.
+        # Queue the copy before waiting. Otherwise, another thread could queue its next pass ahead of the copy.
         pinned = tensor.to("cpu", non_blocking=True)
         wait_for_gpu()
     return pinned.numpy().copy()  # pinned memory is scarce, and results may be kept for long
@@ -192,9 +193,9 @@ def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
 def allow_tf32(allowed: bool) -> Iterator[None]:
     """Set PyTorch's TF32 flags, which apply to the whole process, and restore them afterwards.
 
-    Since 2.9, each operation also has an `fp32_precision`, which may be inherited from `torch.backends`. Setting an
-    older flag overwrites these precisions, and reading an older flag raises an error if the precisions contradict it.
-    Models and torch.compile read both the flags and the precisions.
+    PyTorch has two interfaces: the `allow_tf32` flags and, since 2.9, an `fp32_precision` for each operation. Setting a
+    flag overwrites the precisions, and reading a flag raises an error if the precisions contradict it. Models and
+    torch.compile use both interfaces, so both are set.
     """
     backends: Any = torch.backends
     gpu_operations = []
@@ -202,23 +203,25 @@ def allow_tf32(allowed: bool) -> Iterator[None]:
     if hasattr(backends, "fp32_precision"):
         gpu_operations = [backends.cuda.matmul, backends.cudnn.conv, backends.cudnn.rnn]
         operations = [*gpu_operations, backends.mkldnn.matmul]
-    precisions = [operation.fp32_precision for operation in operations]
+    saved_precisions = [operation.fp32_precision for operation in operations]
+    # With all precisions at "ieee", reading `cudnn.allow_tf32` raises only if the flag is True.
     for operation in operations:
-        operation.fp32_precision = "ieee"  # so that only `cudnn.allow_tf32 = True` can be a contradiction
-    matmul_precision = torch.get_float32_matmul_precision()
-    cudnn_tf32 = True
+        operation.fp32_precision = "ieee"
+    saved_matmul_precision = torch.get_float32_matmul_precision()
+    saved_cudnn_tf32 = True
     with suppress(RuntimeError):
-        cudnn_tf32 = backends.cudnn.allow_tf32
+        saved_cudnn_tf32 = backends.cudnn.allow_tf32
     backends.cuda.matmul.allow_tf32 = backends.cudnn.allow_tf32 = allowed
     for operation in gpu_operations:  # `cudnn.allow_tf32 = False` only makes convolutions inherit their precision
         operation.fp32_precision = "tf32" if allowed else "ieee"
     try:
         yield
     finally:
-        torch.set_float32_matmul_precision(matmul_precision)
-        backends.cudnn.allow_tf32 = cudnn_tf32
-        for operation, precision in zip(operations, precisions, strict=True):
-            operation.fp32_precision = "none"  # inherits from the backend
+        torch.set_float32_matmul_precision(saved_matmul_precision)
+        backends.cudnn.allow_tf32 = saved_cudnn_tf32
+        for operation, precision in zip(operations, saved_precisions, strict=True):
+            # Prefer "none", which inherits the backend's precision, if that gives the saved value.
+            operation.fp32_precision = "none"
             if operation.fp32_precision != precision:
                 operation.fp32_precision = precision
 
@@ -278,7 +281,7 @@ def stack_on_device(device: torch.device, arrays: Sequence[Any]) -> Tensor:
         pinned = torch.empty((len(arrays), *first.shape), dtype=getattr(torch, first.dtype.name), pin_memory=True)
         np.stack(arrays, out=pinned.numpy())
         moved = pinned.to(device, non_blocking=True)
-        # Block this thread, and not the compute stream: that would stall a pass that is being launched.
+        # Wait for the copy in this thread. Making the compute stream wait would delay another thread's pass.
         arrived = torch.cuda.Event(blocking=True)  # type: ignore[no-untyped-call]
         arrived.record()
         arrived.synchronize()

@@ -23,7 +23,8 @@ log = logging.getLogger(__name__)
 
 MAX_CONCURRENT_PASSES = 4  # each needs memory for activations
 MAX_PREPROCESSING_THREADS = 64
-CORES_PER_GPU_PROCESS = 4  # enough to decode the 1,000 or so frames per second at which one Python process tops out
+# One Python process can feed a GPU about 1,000 frames per second, and this many cores can decode that many frames.
+CORES_PER_GPU_PROCESS = 4
 MAX_FORK_DELAY_SECONDS = 60
 
 
@@ -51,7 +52,8 @@ class ThreadPools:
 def plan_concurrency(threads: int, *, are_long: bool) -> tuple[int, int]:
     """Return the number of concurrent forward passes on `threads` cores, and the cores per pass.
 
-    If passes `are_long` and few, half as many run at once, so that a final odd pass does not leave most cores idle.
+    With `are_long`, half as many passes run at once, each on twice as many cores. A video then has only a few slow
+    passes, and the last pass would otherwise leave most cores idle.
     """
     passes = min(threads, MAX_CONCURRENT_PASSES)
     if are_long:
@@ -87,7 +89,7 @@ def _create_preprocessing_pool(size: int) -> ThreadPoolExecutor:
 
     for started in [pool.submit(initialize) for _ in range(size)]:
         started.result()
-    torch.set_num_threads(before)  # each call also sets the count that new threads start with
+    torch.set_num_threads(before)  # `initialize` has also changed the default for new threads, so restore it
     return pool
 
 
@@ -106,20 +108,24 @@ def set_num_cores(number: int) -> None:
 def get_num_cores() -> int:
     """Return the number of cores that this process uses. By default, PyTorch's thread count at the first call.
 
-    A worker of the user's program cannot know how many workers there are. It takes one core, unless it was given a
-    share: joblib sets OMP_NUM_THREADS, and the user may call `torch.set_num_threads`.
+    In a worker process of the user's program, such as a DataLoader worker, the number of other workers is unknown. Such
+    a process uses one core, unless its thread count was lowered with OMP_NUM_THREADS (as joblib does) or
+    `torch.set_num_threads`. In that case it uses that count.
     """
     global _cores
     if _cores is None:
         torch = _imported_torch()
         threads = default_num_cores() if torch is None else int(torch.get_num_threads())
-        has_no_share = is_user_worker() and threads >= _usable_cores()
-        _cores = 1 if has_no_share else min(threads, cpu_quota() or threads)
+        is_unconfigured_worker = is_user_worker() and threads >= _usable_cores()
+        _cores = 1 if is_unconfigured_worker else min(threads, cpu_quota() or threads)
     return _cores
 
 
 def use_all_cores() -> None:
-    """Ignore OMP_NUM_THREADS, which many clusters set to 1: feeding a GPU needs all cores. `set_num_cores` wins."""
+    """Use all cores to feed a GPU, ignoring OMP_NUM_THREADS, which many clusters set to 1.
+
+    Has no effect once the number of cores has been set. A worker of the user's program takes only a few cores.
+    """
     global _cores
     if _pools is None and _cores is None:
         _cores = min(_usable_cores(), CORES_PER_GPU_PROCESS) if is_user_worker() else _usable_cores()
@@ -127,10 +133,11 @@ def use_all_cores() -> None:
 
 @contextmanager
 def limit_torch_threads(*, fixes_cores: bool = True) -> Iterator[None]:
-    """Run PyTorch in this thread on the cores of this process, and restore its thread count afterwards.
+    """Within the block, set PyTorch's thread count to `get_num_cores()`.
 
     Args:
-        fixes_cores: False before the device is known, on which the number of cores depends.
+        fixes_cores: If False, keep the current thread count. Pass False until the device has been chosen, because the
+            right number of cores depends on the device, and `get_num_cores` caches its first result.
     """
     torch = _imported_torch()
     if torch is None:
@@ -138,7 +145,7 @@ def limit_torch_threads(*, fixes_cores: bool = True) -> Iterator[None]:
         return
     before = torch.get_num_threads()  # the first call in a thread resets its thread count to the global count
     if is_user_worker() and threading.current_thread() is threading.main_thread():
-        threads = 1  # after a fork, OpenMP would wait forever for this thread's helpers in the parent
+        threads = 1  # after a fork, OpenMP would wait forever for threads that exist only in the parent
     else:
         threads = get_num_cores() if fixes_cores else before
     if threads == before:
@@ -188,7 +195,8 @@ def _finish_warm_ups() -> None:
 def _forget_pools() -> None:
     global _pools, _pools_lock, _cores
     if _pools is not None:
-        gc.freeze()  # freeing a decoder or a model among the parent's garbage would wait forever for its threads
+        # Never collect inherited objects: freeing a decoder or a model would wait for threads that the child lacks.
+        gc.freeze()
     _pools = None
     _pools_lock = threading.Lock()
     _cores = None

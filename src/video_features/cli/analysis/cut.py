@@ -105,7 +105,10 @@ def cut(
 
 
 def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
-    """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
+    """Run a job, print its progress to standard error, and return the exit status.
+
+    A table row that has fewer frames than `--frames` requires does not count as a failure.
+    """
     from tqdm.contrib.logging import logging_redirect_tqdm
 
     from ...cutting.report import format_counts

@@ -53,7 +53,7 @@ def embed_text(
     if queries is not None and texts:
         raise SettingsError("TEXTS and --queries are mutually exclusive")
     if queries is not None:
-        settings.pop("pool", None)  # these files always have the tokens
+        settings.pop("pool", None)  # the output files of `--queries` always include token features
         (extractor,) = Request.from_settings([open_feature(feature)], settings).build_extractors()
         folder = output or "texts"
         num_files = embed_queries(queries, folder, extractor)

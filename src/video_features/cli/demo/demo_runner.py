@@ -28,7 +28,7 @@ from .figure import draw_figure, is_demo_figure
 log = logging.getLogger(__name__)
 
 FPS = 4  # enough to find a moment of one second
-BATCH_SIZE = 4  # a first run is in PyTorch, where CLIP takes 1.6 times as long for single frames
+BATCH_SIZE = 4  # a model's first run uses PyTorch, where CLIP is 1.6 times slower without batching
 FIGURE_NAME = "demo.png"
 PROGRAM = "video-features"
 
@@ -66,7 +66,10 @@ def run_demo(output: Path) -> int:
 
 
 def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearch, Run]:
-    """Download CLIP's weights, or else ResNet's, and return the search for that model with its unstarted run."""
+    """Prepare an extraction with CLIP, or with ResNet if CLIP's weights are unavailable.
+
+    Returns the demo's queries for the chosen model, and the run, which has not started yet.
+    """
 
     def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
         return demo, extract(videos, demo.feature, model=demo.model, fps=FPS, batch_size=BATCH_SIZE, output=output)
@@ -104,9 +107,10 @@ def _list_next_commands(demo: DemoSearch) -> list[str]:
 
 
 def _find_program() -> str:
-    """Return the command as the user started it.
+    """Return what the user must type to run this program again.
 
-    Being on PATH is not enough: `make demo` extends PATH only for itself, and starts the command by a relative path.
+    The bare name is returned only if the program was started from PATH. `make demo` uses a relative path, and the PATH
+    that it sets does not apply in the user's shell.
     """
     started = Path(sys.argv[0])
     if started.stem != PROGRAM:

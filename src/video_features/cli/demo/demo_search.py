@@ -17,7 +17,7 @@ class DemoSearch:
 
     Attributes:
         title: How the model is called in the demo's output.
-        queries: Sentences, or else frames in the form `a.mp4@2.5`.
+        queries: Text queries if `is_by_text`. Otherwise, example frames as VIDEO@SECONDS, such as `a.mp4@2.5`.
     """
 
     title: str

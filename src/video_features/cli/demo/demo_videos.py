@@ -27,7 +27,7 @@ def ensure_videos(folder: Path) -> None:
     if is_installed(VIDEO_PACKAGE):
         return
     sys.path.append(str(folder))
-    if is_installed(VIDEO_PACKAGE):  # by an earlier run
+    if is_installed(VIDEO_PACKAGE):  # an earlier run has installed the package into `folder`
         return
     click.echo(f"Installing {VIDEO_PACKAGE} into {folder}, for its sample videos (first run only)", err=True)
     options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--target", str(folder)]

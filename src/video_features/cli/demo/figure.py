@@ -90,7 +90,7 @@ def draw_figure(results: Sequence[QueryResult], model_title: str, path: Path) ->
 
 
 def is_demo_figure(storage: Storage, name: str) -> bool:
-    """Recognize the figure by the width and the software in its PNG header."""
+    """Return whether an existing file is a figure from an earlier demo, judging by its PNG header."""
     header = storage.read(name, 200)
     return b"IHDR" + (WIDTH * SCALE).to_bytes(4, "big") in header and b"Matplotlib" in header
 
@@ -109,7 +109,7 @@ def _arrange_videos(result: QueryResult) -> list[VideoColumn]:
 
 
 def _draw_filmstrip(canvas: Canvas, column: VideoColumn, top: float) -> None:
-    """Draw the video's name, and below it tiles that each show the frame at their middle."""
+    """Draw the video's name above a row of thumbnails. Each thumbnail is the middle frame of the time that it spans."""
     canvas.add_text(column.left, top + 3, column.path.name, size=SMALL, color=INK)
     num_tiles = max(1, round(column.width / TILE_WIDTH))
     tile_width = column.width / num_tiles

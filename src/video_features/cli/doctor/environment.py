@@ -42,7 +42,8 @@ def describe_environment() -> Iterator[tuple[str, str]]:
             log_traceback(log, f"Listing the {topic} failed", error)
             lines = [f"error: {format_exception(error)}"]
         for number, line in enumerate(lines):
-            yield "" if number else topic, line
+            label = topic if number == 0 else ""
+            yield label, line
 
 
 def _describe_pytorch() -> list[str]:

@@ -18,9 +18,9 @@ log = logging.getLogger(__name__)
 PROJECT = "video_features"
 UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
 OPENCV = "opencv-contrib-python-headless"
-# Each of these provides `cv2`, which is all that extras other than tvl1 need.
+# Any of these packages provides `cv2`. Only the extra `tvl1` needs a contrib build.
 OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")
-# {package: the module to import}, where their names differ. None for a package of which only files are read.
+# {package: module name} for packages that are imported under another name. None means that only data files are used.
 MODULES = {
     "matplotlib": "matplotlib.figure",
     "pyarrow": "pyarrow.parquet",
@@ -55,7 +55,7 @@ def describe_extras() -> list[str]:
 
 
 def list_requirements(package: str, extra: str = "") -> list[Requirement]:
-    """Return what a package needs on this platform: without an extra, or in addition for one."""
+    """Return a package's core requirements on this platform or, with `extra`, the requirements that the extra adds."""
     requirements = []
     for requirement in map(Requirement, importlib.metadata.requires(package) or []):
         marker = requirement.marker
@@ -83,7 +83,7 @@ def describe_versions(requirements: list[Requirement]) -> str:
 
 
 def _choose_opencv(requirement: Requirement, extra: str) -> Requirement:
-    """Replace the requirement for OpenCV with another package of it that is installed and serves the extra."""
+    """If the requirement is OpenCV, return whichever suitable OpenCV package is installed, such as opencv-python."""
     if requirement.name != OPENCV:
         return requirement
     candidates = [name for name in OPENCV_PACKAGES if extra != "tvl1" or "contrib" in name]
@@ -91,7 +91,7 @@ def _choose_opencv(requirement: Requirement, extra: str) -> Requirement:
 
 
 def _with_own_extras(requirement: Requirement) -> Iterator[Requirement]:
-    """Yield a requirement such as `fsspec[s3]`, and then s3fs."""
+    """Yield a requirement, followed by the requirements of its extras: for `fsspec[s3]`, fsspec and s3fs."""
     yield requirement
     if find_version(requirement.name):
         for extra in sorted(requirement.extras):

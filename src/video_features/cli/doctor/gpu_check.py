@@ -1,4 +1,4 @@
-"""Compares a model on a GPU, with every part of the fast path that applies, with plain PyTorch on the CPU."""
+"""Checks that GPU decoding, GPU preprocessing and CUDA graphs give the same results as plain PyTorch on the CPU."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ class Difference:
 
 
 def capture_graphs(extractor: Extractor, clip: Path) -> None:
-    """Run until every pass is a CUDA graph, even where that is no faster: other videos or batch sizes may use one."""
+    """Run the extractor on a clip until its forward passes have been captured as CUDA graphs.
+
+    Graphs are forced even if they are no faster for this clip, because other videos or batch sizes may use them.
+    """
     runners = [_get_graphs(extractor.vf_get_host(stream)) for stream in extractor.all_streams()]
     graph_runners = [graphs for graphs in runners if graphs is not None]
     if not graph_runners:
@@ -57,7 +60,7 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
 def compare_runs(
     streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: ObservedRun, tolerances: dict[str, float]
 ) -> list[Difference]:
-    """Return the difference in each stream."""
+    """Return the largest relative difference between the GPU run and the CPU run for each output stream."""
     differences = []
     for stream in streams:
         key = stream.key
@@ -72,7 +75,7 @@ def compare_runs(
 
 
 def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
-    """Return one line for each part of the fast path on an NVIDIA GPU, which says whether the run used it."""
+    """Return report lines that say whether the run used GPU decoding, GPU preprocessing and CUDA graphs."""
     hosts = [extractor.vf_get_host(stream) for stream in extractor.all_streams()]
     return [
         f"GPU decoding: {_describe_decoding(extractor, run)}",
@@ -86,7 +89,10 @@ def _get_graphs(host: ModelHost) -> CudaGraphRunner | None:
 
 
 def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall]) -> float:
-    """Compare calls until the texts diverge: rounding may break a near tie between two tokens either way."""
+    """Return the largest difference between the GPU's and the CPU's outputs during autoregressive decoding.
+
+    The comparison stops where the generated tokens first differ, which rounding alone can cause in a near tie.
+    """
     values = []
     for actual, expected in zip(on_gpu, on_cpu, strict=False):
         if actual.method != expected.method or not all(map(np.array_equal, actual.tokens, expected.tokens)):

@@ -36,7 +36,7 @@ class ModelReport:
 
     Attributes:
         summary: The models, their outputs and their runtime.
-        details: On a GPU, lines with the differences from the CPU and the use of each part of the fast path.
+        details: For a GPU, report lines on the differences from the CPU and on the GPU optimizations that were used.
         failures: What does not work. The check has passed if there are none.
     """
 
@@ -73,7 +73,7 @@ def _check_gpu(
 ) -> ModelReport:
     """Compare the outputs on a GPU with the outputs of `reference` on the CPU, and describe the fast path."""
     if device.type == "cuda":
-        # Other content of the same shape, so that a graph that repeats an old result is noticed.
+        # Capture the graphs on a different clip, so that a graph that just repeats its old result fails the check.
         warm_up_clip = clip.with_name("warm_up.mp4")
         _write_clip(warm_up_clip, extractor.vf_output_spec.choose_test_seconds(FPS), speed=3)
         capture_graphs(extractor, warm_up_clip)
@@ -138,7 +138,7 @@ def _write_clip(path: Path, seconds: float, *, speed: int = 1) -> None:
     """Write a moving color pattern with a tone. `speed` scales the motion and the pitch."""
     times = np.arange(math.ceil(seconds * SAMPLE_RATE)) / SAMPLE_RATE
     tone = 0.3 * np.sin(2 * np.pi * TONE_HERTZ * speed * times)
-    # NVDEC is used for H.264, but not for MPEG-4, which every FFmpeg build can encode.
+    # Prefer H.264, so that GPU decoding is tested too. Every FFmpeg build can encode the fallback, MPEG-4.
     codec = "libx264" if "libx264" in av.codecs_available else "mpeg4"
     with av.open(str(path), "w") as container:
         video = container.add_stream(codec, rate=FPS, width=FRAME_WIDTH, height=FRAME_HEIGHT)

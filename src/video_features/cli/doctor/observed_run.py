@@ -1,4 +1,4 @@
-"""Runs an extractor on a clip, and records what its models did: a result alone does not prove that they ran."""
+"""Runs an extractor on a clip and records the calls of its models, to verify that each model really ran."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from ...results import Features
 from ...runtimes.base import Array, Runtime, Session
 from ...weights import LocalWeights
 
-MAX_RECORDED_CALLS = 32  # per model; the rest of a long text proves nothing new
+MAX_RECORDED_CALLS = 32  # per autoregressive model, which is enough to compare a GPU with the CPU
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class ObservedRun:
     """An extraction in which every loaded model ran.
 
     Attributes:
-        windows: By stream key, the model's outputs before `Stream.join` reduced them, as to a single shot.
+        windows: The raw model outputs of each stream, before `Stream.join` combines them, for example into shots.
         calls: By stream key, the first calls of an autoregressive model.
         has_gpu_decoder: Whether decoding started on the GPU.
         warnings: The decoder's warnings. The clip is intact, so they mean that the CPU had to take over.
@@ -83,18 +83,18 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
 def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
     """Within the block, record the calls of every model, including the models of the extractor's segmenter."""
     owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    streams = {owner.vf_get_host(stream).runner: stream for owner in owners for stream in owner.all_streams()}
-    for model in streams:
-        model.defer_conversions(None)
-        model.end_first_run()  # check the runtime of all later runs
-    recorders = {model: _RecordingRuntime(model.runtime) for model in streams}
-    for model, recorder in recorders.items():
-        model.runtime = recorder
+    stream_by_runner = {owner.vf_get_host(stream).runner: stream for owner in owners for stream in owner.all_streams()}
+    for runner in stream_by_runner:
+        runner.defer_conversions(None)
+        runner.end_first_run()  # switch to OpenVINO now if later runs would use it
+    recorders = {runner: _RecordingRuntime(runner.runtime) for runner in stream_by_runner}
+    for runner, recorder in recorders.items():
+        runner.runtime = recorder
     try:
-        yield [(streams[model], recorder) for model, recorder in recorders.items()]
+        yield [(stream_by_runner[runner], recorder) for runner, recorder in recorders.items()]
     finally:
-        for model, recorder in recorders.items():
-            model.runtime = recorder.wrapped
+        for runner, recorder in recorders.items():
+            runner.runtime = recorder.wrapped
 
 
 class _RecordingRuntime:

@@ -32,6 +32,7 @@ def models(feature: str | None, containing: str) -> None:
         click.echo(registry.format_overview(style_heading=partial(click.style, bold=True)))
         click.echo(FOOTER)
         return
+    # The argument is a model's short name, so use it to filter the models of its feature.
     if feature in WELL_KNOWN and feature not in registry.names():
         containing = containing or feature
     feature = lookup.select(feature).feature

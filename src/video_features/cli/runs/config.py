@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 CONFIG_OPTION = "--config"
 RECIPE_OPTION = "--recipe"
-# The Python API, in contrast, writes no files and starts no processes unless asked to.
+# These differ from the defaults of the Python API, which writes no files and starts no worker processes.
 CLI_DEFAULTS = {"output_path": "output", "isolate": True}
 
 # Keys that are not settings. `feature_type` and `video_paths` are the reference tool's spellings.
@@ -72,7 +72,8 @@ def config(features: str, output: str | None) -> None:
     """
     selections = select_all(open_features(features))
     all_features = [selection.feature for selection in selections.values()]
-    sections = {}  # titled by feature, unless several models share it
+    # Each section is titled with its feature's name, or with the model's name if several models share the feature.
+    sections = {}
     for name, selection in selections.items():
         is_shared = all_features.count(selection.feature) > 1
         sections[name if is_shared else str(selection.feature)] = selection
@@ -97,7 +98,7 @@ class ParsedConfig:
         list_files: Files that list further videos.
         settings: Raw values, keyed by `name` or `feature.name`.
         written_keys: The keys as the user spelled them, for error messages.
-        warnings: About keys of the reference tool that do not apply to these features.
+        warnings: Messages about keys of the reference tool that do not apply to these features.
     """
 
     features: Sequence[str] = ()
@@ -111,7 +112,7 @@ class ParsedConfig:
     def with_overrides(
         self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
     ) -> ParsedConfig:
-        """Apply command-line arguments on top of this config. Inputs on the command line replace its inputs.
+        """Apply command-line arguments on top of this config. Paths on the command line replace the config's paths.
 
         `names` are the names of the run's extractors.
         """
@@ -123,7 +124,8 @@ class ParsedConfig:
         if self.is_reference_syntax:
             for text in self.warnings:
                 log.warning(text)
-            # The reference tool's configs name a device. `devices` overrides it, and a missing GPU means the CPU.
+            # The reference tool's configs set `device`. Drop it if the command line sets `devices`. If it names a GPU
+            # that is unavailable, use the CPU, as the reference tool does.
             if "devices" in settings:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
@@ -307,20 +309,24 @@ def _looks_like_features(word: str) -> bool:
 
 
 def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
-    """Return the features and models that raw values name."""
+    """Return the names listed under a config's `feature` and `feature_type` keys."""
     names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
     return registry.split(",".join(names)) if names else []
 
 
 def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[str, Selection]:
-    """Resolve the features and models that a config names. A model from a file must also be among `features`."""
+    """Resolve the feature and model names in a config.
+
+    A model from a Python file is accepted only if the command line also names it, so that it is in `features`.
+    """
     given = {str(feature): feature for feature in features}
     selections: dict[str, Selection] = {}
     for name in _list_feature_names(values):
         try:
             selections |= select_all([given.get(name, name)])
         except SettingsError as error:
-            has_section = any(key.startswith(f"{name}.") for key in values)  # as in a saved config
+            # A config that was saved from a run has a section of settings for each model, including the user's own.
+            has_section = any(key.startswith(f"{name}.") for key in values)
             if is_model_file(name) or not has_section:
                 raise
             hint = "if it is your own model, pass its file: `video-features extract FILE.py --config …`"

@@ -44,7 +44,7 @@ CONTEXT_SETTINGS = {
     "max_content_width": 110,
 }
 SHORT_OPTIONS = {"output_path": ["-o"], "recursive": ["-r"]}
-# For the help of `extract` itself. The real options need a feature, and are built only once it is known.
+# The options that `extract --help` lists. This is only text: the real options are built once the feature is known.
 USUAL_OPTIONS = {
     "--model NAME": "The model, if the feature has several. `video-features models FEATURE` lists them.",
     "--fps FPS": "Frames sampled per second.  [default: for most features, every frame]",
@@ -230,11 +230,13 @@ def _setting_options(
     prefix: str = "",
     hidden: bool = False,
 ) -> Iterator[click.Option]:
-    """Yield the option for a field of the settings class `cls`, and a hidden option for each part, as in `weights.rgb`.
+    """Yield the click option for a field of the settings class `cls`.
+
+    If the setting has parts, such as `weights.rgb`, also yield a hidden option for each part.
 
     Args:
         features: The features that have this setting. Empty for a run setting.
-        taken: The setting names that a short option name must not shadow.
+        taken: The names of existing settings, which cannot be used as a short name (like `--fps`) for this option.
     """
     help = render(field.metadata["help"], EXTRACT)
     metavar = field.metadata["metavar"]
@@ -277,7 +279,7 @@ def _make_option(
 def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> tuple[list[str], list[str]]:
     """Return the spellings that help lists, and the hidden aliases: `["-o", "--output"], ["--output-path"]`.
 
-    `taken` holds the names of the features' settings, which take precedence over a short name.
+    `taken` holds the names of the features' settings. A short name that clashes with such a name is not used.
     """
     letters = SHORT_OPTIONS.get(setting, [])
     short_name = ALIASES.get(setting)
@@ -326,15 +328,17 @@ def _run_extract(
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | None) -> None:
     """Raise SettingsError for a feature or a setting in place of a path, and for a folder in place of a list."""
     features = set(lookup.list_names())
-    missing = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
-    others = [path for path in missing if path in features]
-    if others:
-        joined = ",".join([*names, *others])
-        raise SettingsError(f"{others[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`")
+    suspects = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
+    misplaced_features = [path for path in suspects if path in features]
+    if misplaced_features:
+        joined = ",".join([*names, *misplaced_features])
+        raise SettingsError(
+            f"{misplaced_features[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`"
+        )
     options: set[str] = set()
     for param in click.get_current_context().command.params:
         options.update(param.opts, getattr(param, "aliases", ()))
-    for path in missing:
+    for path in suspects:
         key, equals, value = path.partition("=")
         if equals and to_option(key) in options:
             raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
@@ -343,13 +347,13 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
 
 
 def _strip_prefixes(names: Iterable[str]) -> set[str]:
-    """Return `batch_size` for `clip.batch_size`."""
+    """Remove the feature prefix from each setting name: `clip.batch_size` → `batch_size`."""
     return {name.rpartition(".")[2] for name in names}
 
 
 @contextmanager
 def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Iterator[None]:
-    """If an error is only about settings from the config file, spell them as the file's keys, and not as options."""
+    """Reword an error about settings from the config file, so that it says `batch_size` instead of `--batch-size`."""
     try:
         yield
     except SettingsError as error:
@@ -367,7 +371,8 @@ def _use_all_gpus(request: Request) -> RunSettings:
     if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
         return run
     gpus = assign_gpu_processes(are_small=all(map(has_small_footprint, request.features.values())))
-    # An idle process would still take its share of the CPU cores. Only count files: a folder may hold many videos.
+    # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
+    # videos is known only if all inputs are files, since a folder may hold many videos.
     if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
         gpus = gpus[: len(videos)]
     if len(gpus) > 1:

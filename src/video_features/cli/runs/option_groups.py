@@ -10,7 +10,7 @@ import click
 from ...settings.shared import Group, list_settings
 
 COMMON_GROUP = "Common options"
-MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are specific to a family
+MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does not list
 # {title: its options, in the order shown}. A `Group` stands for all of its settings that are not listed earlier.
 GROUPS: dict[str, list[str | Group]] = {
     COMMON_GROUP: [
@@ -85,7 +85,7 @@ def _position(option: click.Parameter) -> tuple[str, int]:
     positions = _list_positions()
     if option.callback is _show_help:
         return COMMON_GROUP, len(positions)
-    setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`
+    setting = (option.name or "").rpartition(".")[2]  # remove the NAME prefix of `--NAME.SETTING`
     return positions.get(setting, (MODEL_GROUP, len(positions)))
 
 

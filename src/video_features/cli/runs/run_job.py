@@ -45,7 +45,8 @@ def run_and_report(
     from ...runner.job import Job
 
     began = time.monotonic()
-    job = Job(request, checks_paths=True)  # prints the first line, so it comes before the slow imports below
+    # Creating the job prints the first line of output. Do it before the slow imports, so that the line appears quickly.
+    job = Job(request, checks_paths=True)
     from tqdm import tqdm
     from tqdm.contrib.logging import logging_redirect_tqdm
 
@@ -106,7 +107,8 @@ def _is_plain_skip(outcome: Outcome) -> bool:
 class OutcomePrinter:
     """Prints the outcomes of one video after another. See `print_outcome` for the attributes.
 
-    If a run begins with a model's failure, its repeats are held back: one error replaces them if the run stops early.
+    Until a video succeeds, repeats of the same model error are not printed right away. If the run is then aborted, the
+    user sees one final error instead of a line for each video.
     """
 
     quiet: bool
@@ -114,7 +116,8 @@ class OutcomePrinter:
     with_logits: bool
     _suggester: FileSuggester = field(default_factory=FileSuggester)
     _held_back: list[Outcome] = field(default_factory=list)
-    _first_failures: set[str] = field(default_factory=set)  # their categories
+    # The `failure_category` of each model error before the first successful video.
+    _first_failures: set[str] = field(default_factory=set)
     _has_extracted: bool = False
 
     def add(self, outcomes: Sequence[Outcome]) -> None:
@@ -165,7 +168,8 @@ def report_dry_run(request: Request) -> int:
 def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = True, with_logits: bool = False) -> None:
     """Print one line for an outcome, then its predictions.
 
-    `with_speed` is only meaningful for a single video: otherwise, its time includes waiting for others to fill a batch.
+    Use `with_speed` only in a run of one video. With more videos, the elapsed time includes waiting for other videos to
+    fill a shared batch.
     """
     if outcome.status in ("failed", NOT_APPLICABLE):
         if outcome.status == "failed" or not quiet:
@@ -193,7 +197,7 @@ def progress_bar_hidden() -> Iterator[None]:
     """Clear the progress bar while the block prints to standard error."""
     from tqdm import tqdm
 
-    # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
+    # Acquire tqdm's lock here. If Ctrl-C arrives while tqdm acquires the lock itself, tqdm raises an unrelated error.
     with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
         yield
 
