@@ -37,9 +37,9 @@ from .sources.source_handle import SourceHandle
 from .timeline.segments import Segment, format_seconds
 
 FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
-# Matroska rounds the times of frames to milliseconds. A time that is a whole millisecond early is no rounding error.
+# Matroska rounds frame times to milliseconds, so times that differ by less than 1 ms may refer to the same frame.
 CONTAINER_ROUNDING_SECONDS = 0.00099
-MAX_TOLERANCE_FRAMES = 0.4  # however imprecise a time is, the middle of a frame means that frame
+MAX_TOLERANCE_FRAMES = 0.4  # below 0.5, so that the middle of a frame never snaps to the next frame
 SAMPLE_BYTES = 4
 
 
@@ -92,7 +92,7 @@ class VideoReader:
         return deepcopy(self)  # a copy that shared the source would close it for both readers
 
     def __del__(self) -> None:
-        # An unclosed PyAV container is left to the garbage collector, which may next run in a forked process.
+        # Close the container now. Otherwise the garbage collector might free it in a forked process, which can hang.
         self.close()
 
     def __enter__(self) -> VideoReader:
@@ -155,7 +155,7 @@ class VideoReader:
         return self.num_frames
 
     def __iter__(self) -> Iterator[RGB]:
-        self._end_iteration()  # two decoders cannot take turns on one remote file
+        self._end_iteration()  # two iterations would share one file position in a remote file
         self._iteration = iteration = self._decode_all()
         self._iteration_pid = pid = os.getpid()
         leak_after_fork(iteration)
@@ -186,7 +186,8 @@ class VideoReader:
     def get_frames_played_at(self, seconds: Iterable[SupportsFloat]) -> RGB:
         """Decode the frames that are displayed at these times. See `get_frames_at`.
 
-        A time that misses the start of a frame only by rounding, to float32 or by the container, means that frame.
+        A time that is just before the start of a frame selects that frame if the difference is a rounding error, such
+        as from float32 or from the container's millisecond timestamps.
 
         Raises:
             IndexError: A time lies outside the video or its time range. The end itself is outside.
@@ -320,7 +321,8 @@ class VideoReader:
                     yield rgb
                     count += 1
         except FrameMismatchError as mismatch:
-            if self._locator.times is times:  # otherwise, a call within the caller's loop has renumbered the frames
+            # Skip the renumbering if another read, such as `get_frames_at` in the caller's loop, has already done it.
+            if self._locator.times is times:
                 self._renumber_frames(mismatch)
         else:
             return
@@ -376,7 +378,7 @@ def _estimate_rounding_errors(
 ) -> npt.NDArray[np.float64]:
     """Return by how many seconds each time may precede the start of the frame that it was computed from."""
     errors = np.full(len(times), FLOAT_ERROR_SECONDS)
-    # Judge by the value instead of the dtype, which `tolist` and `item` lose.
+    # Detect float32 times by their values, because the caller may have converted them to Python floats.
     is_float32 = np.isfinite(times) & (times.astype(np.float32) == times)
     errors[is_float32] += np.finfo(np.float32).eps * np.abs(times[is_float32])
     durations = np.diff(frame_starts)

@@ -160,7 +160,7 @@ def available_devices() -> list[Device]:
     if len(gpus) > 1:
         # Cap the sort key, so that GPUs with enough free memory stay in index order and the default is stable.
         gpus.sort(key=lambda gpu: min(get_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
-        gpus.sort(key=_is_integrated)
+        gpus.sort(key=_is_integrated)  # a stable sort, which only moves integrated GPUs to the end
     # MPS is provisional because it also appears in virtual machines, where it cannot allocate memory.
     if torch.backends.mps.is_available():
         gpus.append(Device("mps", is_provisional=True))

@@ -173,6 +173,7 @@ class ModelRunner:
                 num_missing = min(size, self._max_batch_size) - len(batch)
                 padded += [batch[-1]] * num_missing
             try:
+                # A single input cannot be split, so its last resort is to let the driver use system RAM.
                 result = run(padded) if len(padded) > 1 else retry_with_spilling(partial(run, padded))
             except Exception as error:
                 if len(padded) == 1 or not is_out_of_memory(error):

@@ -227,7 +227,8 @@ class OpenVinoRuntime:
             del self._compiled[shapes[0]]
 
     def _has_unusual_length(self, leaves: list[Array]) -> bool:
-        return self._spec.usual_length not in (None, *(leaf.shape[-1] for leaf in leaves))
+        lengths = [leaf.shape[-1] for leaf in leaves]
+        return self._spec.usual_length is not None and self._spec.usual_length not in lengths
 
     def _fall_back(self, shape: str, reason: str, *, only_this_shape: bool) -> None:
         inputs = " on short inputs" if only_this_shape else ""

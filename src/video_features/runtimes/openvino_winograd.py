@@ -92,7 +92,8 @@ class Layer:
 def rewrite_convolutions(model: Model) -> None:
     """Rewrite the convolutions that Winograd speeds up, in place. The model must have its constants folded."""
     for node in _find_convolutions(model, stride=2):
-        if node.get_input_shape(1)[1] > MAX_STEM_CHANNELS:
+        channels_in = node.get_input_shape(1)[1]  # input 1 is the weights: (channels out, channels in, *kernel)
+        if channels_in > MAX_STEM_CHANNELS:
             continue
         replacement = _remove_stride(node)
         if _is_profitable(_describe_layer(replacement), [node]):
@@ -231,6 +232,7 @@ def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Nod
 def _assemble_outputs(layer: Layer, tiles: Node, num_siblings: int) -> Iterator[Node]:
     """Rearrange the output tiles into a tensor (B, channels out, *size) for each of the merged convolutions."""
     shape = (layer.batch_size, *layer.output_size)
+    # Invert the mapping from tiles to pixels. Padding has the largest index, so it sorts last and is cut off.
     positions = np.argsort(_index_output_tiles(layer), axis=None)[: math.prod(shape)].reshape(shape).astype(np.int32)
     pixels = _reshape(tiles, -1, layer.channels_out)
     ones, zeros = [1] * len(layer.output_size), [0] * len(layer.output_size)

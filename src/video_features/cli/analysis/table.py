@@ -18,7 +18,7 @@ from ..runs.option_groups import PRECUT_HELP
 if TYPE_CHECKING:
     from ...analysis.table.row_store import RowStore
 
-MOST_COMMON = 3  # texts per column
+MOST_COMMON = 3  # how many of a text column's most frequent values the summary shows
 MAX_TEXT_LENGTH = 30
 
 

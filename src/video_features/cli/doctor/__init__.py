@@ -46,7 +46,8 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
     for feature, _ in selections.values():
         registry.family(feature)  # report a missing package before any download
     settings = {name: value for name, value in options.items() if value is not None}
-    if len(names) != 1 and settings.keys() - {"device"}:
+    has_model_options = "model_name" in settings or "weights" in settings
+    if has_model_options and len(names) != 1:
         raise SettingsError("--model and --weights need exactly one FEATURE: `video-features models` lists them")
     raise_on_interrupt()
     from .environment import describe_environment

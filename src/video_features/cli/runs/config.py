@@ -85,8 +85,9 @@ def config(features: str, output: str | None) -> None:
     if os.path.lexists(parse_location(output)):  # probably edited by hand
         raise OutputError(f"{output}: already exists; remove it, or give another --output")
     WriteGuard().write_bytes(output, text.encode())
-    has_file = any(map(is_model_file, registry.split(features)))
-    command = f"extract {shell_quote(features)}" if has_file else "extract"
+    # A config file may not load a model from a Python file, so such a model must also be named in the command.
+    has_model_file = any(map(is_model_file, registry.split(features)))
+    command = f"extract {shell_quote(features)}" if has_model_file else "extract"
     click.echo(f"{output}: edit it, then run: video-features {command} {CONFIG_OPTION} {output} PATH…", err=True)
 
 

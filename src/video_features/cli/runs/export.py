@@ -80,6 +80,7 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     from ...runner.convert import convert as convert_outputs
 
     check_not_empty("folder", folder)
+    # The default target is FOLDER-FORMAT, so "." and ".." must be replaced by the folder's real name.
     has_name = is_remote(folder) or Path(folder).name not in ("", "..")
     named_folder = folder.rstrip("/") if has_name else absolute_path(folder)
     target = output or f"{named_folder}-{format}"

@@ -243,7 +243,7 @@ def _setting_options(
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
     if field.type in ("bool", bool):
         flag = to_option(field.name)
-        if default:
+        if default:  # a flag that is on by default also needs a `--no-` form
             flag += f"/--no-{flag.removeprefix('--')}"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         yield _make_option(field.name, [*short, flag], [], prefix, is_flag=True, default=None, help=help, hidden=hidden)

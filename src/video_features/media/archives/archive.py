@@ -238,7 +238,9 @@ class Archive:
         """Read one more member, or complete the listing."""
         if self._scanner is None and self.load_cached_listing():
             return
-        scanner = self._scanner or islice(self._scan(), len(self._members), None)
+        scanner = self._scanner
+        if scanner is None:  # start a new scan, and skip the members that are already listed
+            scanner = islice(self._scan(), len(self._members), None)
         self._scanner = None  # after an I/O error or an interrupt, the next call starts over
         try:
             member = next(scanner, None)
@@ -354,11 +356,11 @@ def _prefer_last_versions(members: list[Member]) -> list[Member]:
     last_versions = {member.replaces: member for member in members if member.replaces}
     renamed = []
     for member in members:
-        if member.name in last_versions:
+        if member.name in last_versions:  # the first of several versions
             member = member._replace(name=_number_name(member.name, 1), is_optional=True)
         elif member.replaces and member is last_versions[member.replaces]:
             member = member._replace(name=member.replaces, alias=member.name)
-        elif member.replaces:
+        elif member.replaces:  # a version in between, which already has a numbered name
             member = member._replace(is_optional=True)
         renamed.append(member)
     return renamed

@@ -194,7 +194,8 @@ class _Connection:
 
     def read(self, offset: int, count: int) -> bytes:
         """Return up to `count` bytes from the latest response, from the cache, or from a new request."""
-        if not 0 <= offset - self._block_start < len(self._block):
+        is_in_latest_response = 0 <= offset - self._block_start < len(self._block)
+        if not is_in_latest_response:
             cached = self._cache.find_next(offset)
             if cached is not None and cached.start <= offset:
                 return self._cache.read(cached, offset, count)

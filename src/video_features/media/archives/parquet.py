@@ -96,7 +96,9 @@ class _Cell(NamedTuple):
 
 def _to_cell(batch: Any) -> _Cell:
     value = batch.column(0)[0].as_py()
-    return _Cell(value["bytes"] or b"", value["path"] or "") if isinstance(value, dict) else _Cell(value or b"")
+    if isinstance(value, dict):
+        return _Cell(value["bytes"] or b"", value["path"] or "")
+    return _Cell(value or b"")
 
 
 def _to_file_name(value: object) -> str:

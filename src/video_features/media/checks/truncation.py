@@ -87,8 +87,11 @@ def _is_complete_flac_frame(packet: Packet[Any]) -> bool:
     for byte in frame:
         checksum ^= byte << 8
         for _ in range(8):
-            checksum = (checksum << 1 ^ (FLAC_CRC_POLYNOMIAL if checksum & 0x8000 else 0)) & 0xFFFF
-    return checksum == 0
+            has_carry = checksum & 0x8000
+            checksum = (checksum << 1) & 0xFFFF
+            if has_carry:
+                checksum ^= FLAC_CRC_POLYNOMIAL
+    return checksum == 0  # the CRC of data that ends with its own CRC is 0
 
 
 LAST_PACKET_CHECKS = {"flac": _is_complete_flac_frame, "mp3": _is_complete_mp3_frame}

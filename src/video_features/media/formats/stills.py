@@ -108,12 +108,14 @@ class Stills:
                 f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
             )
         options = ReadOptions(tone_map=options.tone_map, bit_depth=options.bit_depth, background=options.background)
-        if options != DEFAULT_READ_OPTIONS and options not in self._other_tracks:
+        if options == DEFAULT_READ_OPTIONS:
+            return self
+        if options not in self._other_tracks:
             track = copy.copy(self)
             track._renderer = Renderer(options, self.warnings)
             track._other_tracks = {}
             self._other_tracks[options] = track
-        return self._other_tracks.get(options, self)
+        return self._other_tracks[options]
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: {self.kind} has no audio")

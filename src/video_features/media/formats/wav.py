@@ -304,7 +304,7 @@ def _detect_data_size(file: IO[bytes], header: WavHeader, file_bytes: int, warni
         return declared  # only zeros follow: space that a recorder preallocated
     size = wrapped if has_wrapped else _find_data_end(file, start, file_bytes) - start
     if size - declared < header.format.actual_bytes_per_second * NEGLIGIBLE_SECONDS:
-        return declared or size
+        return declared or size  # a declared size of 0 means unknown
     reason = "the size wrapped around at 4 GB; " if has_wrapped else ""
     warnings.add(f"the header declares {declared} bytes of audio, but the file holds {size}: {reason}reading all of it")
     return size
@@ -318,7 +318,8 @@ def _is_data_end(file: IO[bytes], position: int, file_bytes: int) -> bool:
     if TRAILING_CHUNK.match(after) or TRAILING_CHUNK.match(after, 1):
         return True
     # A W64 chunk is aligned to 8 bytes. Its size follows a 16-byte GUID, and includes that 24-byte header.
-    (size,) = struct.unpack_from("<Q", after.ljust(32, b"\0"), -position % 8 + 16)
+    padding_bytes = -position % 8
+    (size,) = struct.unpack_from("<Q", after.ljust(32, b"\0"), padding_bytes + 16)
     is_w64_chunk = 24 <= size <= file_bytes - position
     return is_w64_chunk or any(_chunks_reach_end(file, at, file_bytes) for at in (position, position + 1))
 

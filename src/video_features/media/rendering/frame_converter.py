@@ -283,10 +283,11 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
         matrix = _strip_unknown_side_data(frame_to_cpu(decoded)).side_data.get("DISPLAYMATRIX")
     if matrix is None:
         return False, ()
-    a, b, _, c, d = struct.unpack("=5i", bytes(matrix)[:20])
+    a, b, _, c, d = struct.unpack("=5i", bytes(matrix)[:20])  # the first five int32 values of a 3 × 3 matrix
     is_transposed = abs(b) > abs(a)
     down, across = (b, c) if is_transposed else (d, a)
-    return is_transposed, tuple(axis for axis, sign in enumerate((down, across)) if sign < 0)
+    flipped_axes = tuple(axis for axis, sign in enumerate((down, across)) if sign < 0)
+    return is_transposed, flipped_axes
 
 
 def _strip_unknown_side_data(decoded: VideoFrame) -> VideoFrame:

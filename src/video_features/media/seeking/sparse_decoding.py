@@ -193,13 +193,10 @@ class _SparseReader:
                 decoded_index = self._packets.find_frame(decoded.pts)
                 if decoded_index is None or not next_index <= decoded_index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
+                start = self._times.starts[decoded_index]
                 if decoded_index > next_index:
-                    yield Frame(
-                        self._times.starts[next_index], self._times.starts[decoded_index], self._fail_on_skipped_frame
-                    )
-                yield self._track.build_frame(
-                    decoded, self._times.starts[decoded_index], self._times.start_of(decoded_index + 1)
-                )
+                    yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
+                yield self._track.build_frame(decoded, start, self._times.start_of(decoded_index + 1))
                 next_index = decoded_index + 1
                 if decoded_index == next_needed:
                     next_needed = next(self._needed, count)
@@ -214,7 +211,7 @@ class _SparseReader:
     def _decode(self, run: PacketRun) -> Iterator[VideoFrame]:
         """Yield the frames of a run in display order, from its keyframe on."""
         decoded = self._decode_packets(run)
-        if run.first:
+        if run.first > 0:  # in the middle of the file, drop leading frames that need the previous GOP
             keyframe = self._packets.pts[run.first]
             first = next((frame for frame in decoded if frame.pts is None or frame.pts >= keyframe), None)
             if first is None or first.pts != keyframe or not first.key_frame:

@@ -70,9 +70,8 @@ def find_overlapping_series(names: Sequence[str]) -> list[str]:
     if samples and not all(map(SECOND_AND_FRAME.fullmatch, samples)):
         return samples
     series = [candidate for candidate in _iter_series(names) if len(candidate.numbers) > 1]
-    if (
-        sum(len(candidate.numbers) for candidate in series) < len(names) / 2
-    ):  # names such as hashes form a few series by chance
+    num_in_series = sum(len(candidate.numbers) for candidate in series)
+    if num_in_series < len(names) / 2:  # names such as hashes form a few series by chance
         return []
     series.sort(key=lambda candidate: (-len(candidate.numbers), candidate.template))
     templates = []

@@ -67,7 +67,7 @@ def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within
     """
     for is_cut, run in groupby(within, lambda index: frames[index].cut > threshold):
         indices = list(run)
-        if not is_cut or indices[-1] == len(frames) - 1:
+        if not is_cut or indices[-1] == len(frames) - 1:  # a cut after the last frame starts no new shot
             continue
         new = _expand_transition(frames, indices[0], indices[-1] + 1)
         if transitions and _is_same_transition(transitions[-1], new, frames):

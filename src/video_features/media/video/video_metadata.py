@@ -165,7 +165,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
         if self.container.format != "avi" or not len(entries):
             return 0
         riff_bytes = int.from_bytes(self.container.read_first_bytes(8)[4:], "little") + 8  # the declared file size
-        return 0 if riff_bytes > (self.container.handle.size or 0) else int(entries[-1].timestamp) + 1
+        is_truncated = riff_bytes > (self.container.handle.size or 0)
+        return 0 if is_truncated else int(entries[-1].timestamp) + 1  # AVI timestamps are frame numbers
 
     @cached_property
     def _declared_frames(self) -> int:
