@@ -114,7 +114,7 @@ class _Default:
         return "DEFAULT"
 
 
-# Leaves a setting to the recipe or the model. None is a value: `fps=None` means every frame.
+# Marks a keyword that was not passed. None cannot do that, because `fps=None` means every frame.
 DEFAULT: Any = _Default()
 
 
@@ -168,7 +168,7 @@ def extract(
     Extraction is lazy: it runs while you iterate over the result, or when you call its `run()`. A video that fails
     does not raise an exception; its outcome holds the reason, and the run continues.
 
-    A setting applies to every feature that has it. One that is not given has the value of the recipe, or else the
+    A setting applies to every feature that supports it. An omitted setting takes the recipe's value, or else the
     feature's own default.
 
     Args:
@@ -188,11 +188,13 @@ def extract(
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
-        sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
+        sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
+            the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
-        window: The footage that each step's embedding sees. By default, the step, or a clip model's own clip.
-        anchor: The point at which a window lines up with its step.
+        window: The duration of video that each embedding sees, such as "2s". By default, the length of a step, or of a
+            clip model's clip.
+        anchor: Whether a window and its step share their start, their center or their end.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -336,9 +338,9 @@ def load(
 
     Args:
         feature: The feature name, such as "clip", or your own model: a Python file ("my_model.py" or
-            "my_model.py:Name"), a plug-in class, or a `torch.nn.Module`, which is copied. A module gets frames
-            (B, C, H, W), with `stack_size` clips (B, C, T, H, W), and with `sample_rate` mono audio (B, samples) of
-            `window_seconds`. Its outputs are called `name`, by default "module".
+            "my_model.py:Name"), a plug-in class, or a `torch.nn.Module`, which is copied. A module receives frames
+            (B, C, H, W). With `stack_size`, it receives clips (B, C, T, H, W). With `sample_rate`, it receives mono
+            audio (B, samples) of length `window_seconds`. The keyword `name` names its outputs; by default, "module".
         transform: For a module, a torchvision or Pillow transform of one frame, or a function of one window of audio.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
@@ -347,11 +349,13 @@ def load(
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
-        sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
+        sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
+            the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
-        window: The footage that each step's embedding sees. By default, the step, or a clip model's own clip.
-        anchor: The point at which a window lines up with its step.
+        window: The duration of video that each embedding sees, such as "2s". By default, the length of a step, or of a
+            clip model's clip.
+        anchor: Whether a window and its step share their start, their center or their end.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -422,7 +426,7 @@ def load(
         names_text = join_messages(" or ", map(Setting, sorted(misplaced)))
         raise SettingsError(Message("load does not take {}", names_text), hints=[hint])
     request = Request.from_settings(names, {**settings, "device": device, "show_pred": show_pred})
-    # Worker processes load the files again, perhaps after the working directory has changed.
+    # Worker processes reload files such as the checkpoint, perhaps after the working directory has changed.
     features = {
         name: with_absolute_paths(request.get_feature(name), feature_settings)
         for name, feature_settings in request.features.items()
@@ -565,8 +569,8 @@ def embed_text(
     """Embed texts into the same space as a feature's video or audio embeddings.
 
     Args:
-        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP. Or its
-            extractor from `load`, which has the settings, and keeps the text encoder in memory between calls.
+        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP. You can also pass
+            an extractor from `load`, which brings its settings and keeps the text encoder in memory between calls.
         texts: One or more non-empty strings.
         pool: With "tokens", the text encoder's last hidden state instead of its embedding.
         output: A .npy file to also save the embeddings to. Tokens are padded with zeros to the longest text, unless
@@ -602,7 +606,8 @@ def embed_text(
         precision=precision,
     )
     (extractor,) = _create_request([feature], settings).build_extractors()
-    if isinstance(feature, Extractor):  # building has checked the keywords and the checkpoint
+    # The new extractor was only built to validate the keywords and the checkpoint.
+    if isinstance(feature, Extractor):
         extractor = feature
         if getattr(extractor.settings, "pool", None) == "tokens":
             raise SettingsError(
@@ -620,11 +625,13 @@ def embed_text(
 
 
 def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInputs = ()) -> Request:
+    """Build a `Request` from the API's arguments. `models` holds names, custom models or loaded extractors."""
     features = None
     loaded: dict[str, LoadedExtractor] = {}
     if isinstance(models, Extractor):
         models = [models]
-    if isinstance(models, Iterable) and not isinstance(models, str) and not callable(models):  # unlike nn.Sequential
+    # An `nn.Sequential` is iterable too, but is a single model. Unlike a list of models, it is callable.
+    if isinstance(models, Iterable) and not isinstance(models, str) and not callable(models):
         models, loaded = name_extractors(models)
     if models is not None:
         features, keywords = open_models(models, keywords)
@@ -650,7 +657,10 @@ def _drop_defaults(**keywords: Any) -> dict[str, Any]:
 
 
 def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[str] | None) -> dict[str, Any]:
-    """Give `output` and `format` the names of their settings. `Request` does so for `model`, `fps` and `colors`."""
+    """Rename the keywords `output` and `format` to their settings, `output_path` and `on_extraction`.
+
+    The other aliases (`model`, `fps` and `colors`) are resolved later, by `Request`.
+    """
     settings = dict(keywords)
     if features is None and settings.get("recipe") is not None:
         features = find_recipe(settings["recipe"]).features

@@ -38,7 +38,7 @@ class Needs(Rule):
 class Replaces(Rule):
     """A setting in `names` disables the settings in `others`.
 
-    Their defaults and values from a recipe are ignored. Passing one of them explicitly is an error.
+    Their defaults and values from a recipe are ignored. Passing such a setting explicitly is an error.
     """
 
 

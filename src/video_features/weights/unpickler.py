@@ -65,10 +65,11 @@ class InvalidCheckpointError(pickle.UnpicklingError):
     """A file is truncated, inconsistent, or holds something other than weights. The message is meant for users."""
 
 
-# Records a pickled object or call without executing it.¶Each name in the pickle gets a fresh subclass, so a malicious
-# file cannot modify this class.
 class PickledObject:
-    """An inert placeholder for any object or call. Each name gets a subclass, so a file cannot modify this class."""
+    """Records a pickled object or call without executing it.
+
+    Each name in the pickle gets a fresh subclass, so a malicious file cannot modify this class.
+    """
 
     name: ClassVar[str]
     args: tuple[Any, ...]

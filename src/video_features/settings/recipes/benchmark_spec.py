@@ -28,8 +28,8 @@ class BenchmarkArray:
 
     Attributes:
         of: The outputs to concatenate along the last axis, each a feature (`clip`) or one of its keys (`i3d.rgb`).
-        dtype: Integers that it may round, such as token IDs, are not converted.
-        crops: The benchmark's crop order, as indices into ours. Empty keeps our order.
+        dtype: The data type to save. Integers that the conversion might round, such as token IDs, keep their type.
+        crops: The indices of the extracted crops, in the order that the benchmark expects. Empty keeps the order.
         vectors: Whether to flatten all leading axes: (N, …, D) → (rows, D).
         rows: A fixed number of rows. Longer videos are truncated; shorter ones get no file, unless `cycled` is set.
         cycled: Whether to repeat a short video's features from the start.
@@ -43,7 +43,7 @@ class BenchmarkArray:
     vectors: bool = False
     rows: int | None = None
     cycled: bool = False
-    # Not in the repr, which identifies the files that have been written.
+    # The repr is used to recognize up-to-date files, so these newer fields must not change it.
     full_steps: bool = field(default=False, repr=False)
     transposed: bool = field(default=False, repr=False)
 
@@ -67,7 +67,7 @@ class BenchmarkArray:
 
     @property
     def outputs(self) -> list[tuple[str, str]]:
-        """`of` as (feature, key) pairs."""
+        """The outputs to concatenate, as (feature, key) pairs: `i3d.rgb` becomes ("i3d", "rgb")."""
         parts = [name.partition(".") for name in self.of]
         return [(feature, key or feature) for feature, _, key in parts]
 

@@ -77,7 +77,7 @@ class Recipe:
         for file in self.files:
             missing = file.features - outputs.keys()
             if missing:
-                # stay silent if the run has none of the file's features.
+                # Stay silent if the run has none of the file's features.
                 if missing != file.features:
                     needed = " and ".join(sorted(missing))
                     log.warning("%s/%s is not written: it needs %s, too", self.name, file.path, needed)
