@@ -49,7 +49,6 @@ nav:
       - outputs.md
       - settings.md
       - edge-cases.md
-      - media.md
       - measurements.md
       - alternatives.md
   - Project:
