@@ -214,11 +214,11 @@ def test_audio_of_a_range(tmp_path):
     [("a.m4a", "alac"), ("a.mka", "libmp3lame"), ("a.wav", "pcm_s16le"), ("a.mp3", "libmp3lame"), ("a.ts", "mp2")],
 )
 def test_late_audio_range_is_exact_and_decodes_few_packets(name, codec, tmp_path, monkeypatch):
-    path = write_audio(tmp_path / name, tones(12, rate=22_050), rate=22_050, codec=codec)
+    path = write_audio(tmp_path / name, tones(12, rate=44_100), rate=44_100, codec=codec)
     with av.open(str(path)) as container:
         decoded = np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
     full_scale = 1 if decoded.dtype == np.float32 else -float(np.iinfo(decoded.dtype).min)
-    expected = soxr.resample(decoded / full_scale, 22_050, 16_000)
+    expected = soxr.resample(decoded / full_scale, 44_100, 16_000)
     counts = Counter()
     decode = AudioFileTrack.decode
 
@@ -231,6 +231,23 @@ def test_late_audio_range_is_exact_and_decodes_few_packets(name, codec, tmp_path
         with open_video(path, start_seconds=start, end_seconds=start + 2) as video:
             np.testing.assert_allclose(video.get_audio(16_000), expected[start * 16_000 :][:32_000], atol=1e-4)
     assert 0 < counts[9] < 1.5 * counts[0]
+
+
+@pytest.mark.parametrize(
+    ("name", "rate", "options"),
+    [
+        ("long_bit_reservoir.mp3", 24_000, "-ac 2 -q:a 5 -af volume=0:enable=lt(t\\,5)"),
+        ("interpolated_timestamps.ts", 44_100, "-c:a ac3"),
+    ],
+)
+def test_late_audio_range_equals_a_full_decode(name, rate, options, tmp_path):
+    ffmpeg(f"-f lavfi -i sine=1000:d=7:r={rate}", options, tmp_path / name)
+    with av.open(str(tmp_path / name)) as container:
+        expected = np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
+    for tenths in range(50, 54):
+        with open_video(tmp_path / name, start_seconds=tenths / 10) as video:
+            samples = video.get_audio(rate, mono=False)[0]
+        np.testing.assert_allclose(samples, expected[rate * tenths // 10 :], atol=1e-3)
 
 
 @pytest.mark.slow

@@ -83,8 +83,8 @@ class RunSettings:
     batch_across_videos: bool = setting(True, "Fill batches with inputs from several videos.")
     source_fps: float | None = setting(
         None,
-        "Frame rate of image folders, multi-page TIFFs and arrays, and of lists that give positions in frames. Videos "
-        "declare their own.",
+        "Frame rate of image folders, multi-page TIFFs, arrays, raw MJPEG, and raw H.264 or HEVC that declares no "
+        "rate. Other videos keep their own rate. Also applies to lists that give positions in frames.",
         metavar="FPS",
         bounds=FPS_BOUNDS,
     )

@@ -45,11 +45,19 @@ Samples = npt.NDArray[np.float32]  # (n,) if mono, else (n, channels)
 
 MIN_SEEK_SECONDS = 2  # if a range starts earlier than this, decode from the start instead of seeking
 PREROLL_SECONDS = Fraction(1, 2)  # decoders and the resampler need earlier samples to settle
+# An MP3 frame keeps part of its data in earlier frames (the bit reservoir). Below this sample rate, frames can be so
+# small that the data lies two seconds back.
+MIN_MPEG1_RATE = 32_000
+MP3_RESERVOIR_SECONDS = 2
 HEAD_PACKETS = 8
 # Name prefixes of the codecs whose output is accurate again within PREROLL_SECONDS after a seek.
 SEEKABLE_CODECS = ("aac", "ac3", "alac", "dts", "eac3", "flac", "mp2", "mp3", "opus", "pcm_", "vorbis")
 # For formats without timestamps, the bits of a packet's first three bytes that hold the sync word and the sample rate.
 RATE_MASKS = {"aac": 0xFFF63C, "mp3": 0xFFFE0C}
+# The frames of these codecs have a fixed length, so a timestamp that misses a frame's start by about a millisecond has
+# been rounded: by the file that it was remuxed from, or by FFmpeg, which interpolates the timestamps of MPEG-TS.
+FIXED_FRAME_CODECS = ("aac", "ac3", "dts", "eac3", "mp2", "mp3")
+MILLISECOND = Fraction(1, 1000)
 VORBIS_FRAME_STEP = 64  # Vorbis frames differ in length, but are multiples of this many samples
 
 
@@ -81,7 +89,7 @@ class _FrameGrid:
     rate: int  # Hz
     first_frame_samples: int  # the first frame may be shortened by the encoder delay
     frame_samples: int
-    tick_seconds: Fraction
+    tick_seconds: Fraction  # the coarsest unit to which timestamps may have been rounded
 
     def find_sample(self, seconds: Fraction) -> int:
         """Return the index of the first sample of the frame with this timestamp."""
@@ -153,6 +161,8 @@ def _resample(chunks: Iterator[AudioChunk], rate: int, mixer: Downmixer | None, 
 def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]:
     """Start decoding shortly before `seconds` or, if that would be inexact, at the start of the track."""
     seconds = min(seconds, track.end_seconds or seconds)
+    if track.stream.codec_context.codec.canonical_name == "mp3" and track.rate < MIN_MPEG1_RATE:
+        seconds -= MP3_RESERVOIR_SECONDS
     if seconds - track.start_seconds >= MIN_SEEK_SECONDS and _can_skip_packets(track):
         with track.reopen() as reopened:
             audio = None
@@ -189,7 +199,7 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
     if grid is None:
         return None
     target = seconds - PREROLL_SECONDS - Fraction(grid.frame_samples, grid.rate)
-    target_ticks = container.start_ticks(track.stream) + math.floor(target / grid.tick_seconds)
+    target_ticks = container.start_ticks(track.stream) + math.floor(target / track.stream.time_base)
     if container.format in SEEKABLE_AUDIO_FORMATS:
         # Seek in the default stream, because Matroska indexes only the video. Its keyframe may be much earlier.
         container.handle.seek(int((target + container.clock_start) * av.time_base))
@@ -226,12 +236,15 @@ def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _Fram
     frame_samples = math.gcd(*(frame.samples for frame in frames[1:]))
     if track.decoder.codec.canonical_name == "vorbis":
         frame_samples = math.gcd(frame_samples, VORBIS_FRAME_STEP)
+    tick_seconds = Fraction(track.stream.time_base)
+    if track.decoder.codec.canonical_name.startswith(FIXED_FRAME_CODECS):
+        tick_seconds = max(tick_seconds, MILLISECOND)
     return _FrameGrid(
         origin=track.container.to_seconds(track.stream, frames[0].pts),
         rate=frames[0].sample_rate,
         first_frame_samples=frames[0].samples,
         frame_samples=frame_samples,
-        tick_seconds=Fraction(track.stream.time_base),
+        tick_seconds=tick_seconds,
     )
 
 
