@@ -60,7 +60,8 @@ class FlowModel(ModelFamily):
     """A model that encodes each frame once, and computes flow (2, H, W) from consecutive encodings.
 
     Args:
-        resize: For the flow stream of another family, replaces `side_size`. See `ImageTransform`.
+        resize: Replaces the `side_size` setting when another family, such as I3D, uses this model to compute flow. It
+            has the format of `ImageTransform.resize`.
     """
 
     dimension = 2

@@ -22,7 +22,10 @@ def get_kinetics_400_labels() -> list[str]:
 
 
 def get_kinetics_710_labels(feature: str, model_name: str) -> list[str]:
-    """Return the class names, downloading them if needed. The arguments name the fetch command that errors suggest."""
+    """Return the class names, downloading them if needed. The arguments name the fetch command that errors suggest.
+
+    The arguments are used only if the download fails: the error suggests a `weights fetch` command for this model.
+    """
     command = fetch_command(feature, model_name)
     file = resolve_weights(KINETICS_710_LABELS, model="Kinetics-710", setting=None, command=command)
     return file.path.read_text(encoding="utf-8").splitlines()

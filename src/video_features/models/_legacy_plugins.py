@@ -1,4 +1,4 @@
-"""Adapters for plug-ins in the style of earlier releases. `models` calls them where it meets such a plug-in."""
+"""Adapters that let plug-ins written for earlier releases work with the current `ModelFamily` interface."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class ModuleFamily:
 
 
 def add_predict_keyword(family: Any) -> None:
-    """Add `predict` to a constructor that lacks it. Released families had `predicts` set after their `__init__`."""
+    """Wrap a legacy plug-in's constructor so that it accepts the keyword `predict` and stores it as `predicts`."""
     initialize = family.__init__
 
     def initialize_and_set(self: Any, *arguments: Any, predict: bool = False, **keywords: Any) -> None:

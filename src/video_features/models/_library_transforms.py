@@ -34,14 +34,15 @@ def build_image_transform(
     Args:
         conversion: The outcome of converting the library's transform to an `ImageTransform`.
         build_fallback: Builds the library's own transform, which needs PyTorch.
-        settings: The user's resize and crop overrides. With the fallback, they raise `SettingsError`.
+        settings: The user's resize and crop settings. The library's own transform cannot apply them, so they raise
+            `SettingsError` if the conversion has failed.
     """
     try:
         fields = unwrap_conversion(conversion)
     except ConversionError as error:
         for name in ("crops", "resize", "crop_size"):
             value = None if settings is None else getattr(settings, name)
-            if value not in (None, 1):  # the defaults
+            if value not in (None, 1):  # `crops` defaults to 1, the other two to None
                 raise SettingsError(
                     Message("{}: the preprocessing of this model cannot be changed", Setting(name, value))
                 ) from error
@@ -51,13 +52,15 @@ def build_image_transform(
     if settings is None:
         return transform
     transform = transform.with_settings(settings)
-    if settings.resized or transform.is_enlarged:  # a custom size is antialiased, also for torchvision's video models
+    # An empty `interpolation` resizes without antialiasing, as torchvision's video models do. If the user has changed
+    # the size, antialias the frames of those models too.
+    if settings.resized or transform.is_enlarged:
         transform = replace(transform, interpolation=transform.interpolation or "bilinear")
     return transform
 
 
 def get_input_size(transform: object, default: Sequence[int]) -> tuple[int, int]:
-    """Return the (height, width) of the images from `build_image_transform`, or `default` if it is not declared."""
+    """Return the (height, width) of the transform's output, or `default` if the transform declares no output size."""
     declared = transform.output_size if isinstance(transform, ImageTransform) else ()
     height, width = declared or default
     return height, width
@@ -69,13 +72,14 @@ def _lists_to_tuples(value: Any) -> Any:
 
 @cacheable_conversion
 def describe_transform(transform: Any) -> dict[str, Any]:
-    """Describe the `ImageTransform` that equals a library's transform bit for bit."""
+    """Return the fields of an `ImageTransform` whose output equals the output of a library's transform."""
     try:
         fields = _parse_transform(transform)
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise ConversionError(f"the model's image transform is not supported ({one_line_message(error)})") from error
     converted = ImageTransform(**fields)
-    is_video_preset = fields.get("interpolation") == ""  # takes clips, so it cannot be run on the test images
+    # torchvision's video transforms take whole clips, so they cannot be verified on single test images.
+    is_video_preset = fields.get("interpolation") == ""
     if not is_video_preset and not _outputs_match(converted, transform):
         raise ConversionError("the model's image transform could not be reproduced on test images")
     return asdict(converted)
@@ -103,7 +107,10 @@ def _parse_transform(transform: Any) -> dict[str, Any]:
 
 
 def _parse_steps(steps: list[Any]) -> dict[str, Any]:
-    """Merge the fields of the steps, which must follow `STEP_ORDER`. Resize and crop are optional."""
+    """Convert the steps of a `Compose` to the fields of one `ImageTransform`.
+
+    Raises ValueError unless the steps follow `STEP_ORDER`. The resize and crop steps may be absent.
+    """
     kinds = []
     fields: dict[str, Any] = {}
     for step in steps:

@@ -110,7 +110,8 @@ CHECKPOINTS = {
     **{f"openai/whisper-{size}": Weights(license="mit", paper=WHISPER.url) for size in ("tiny", "base", "small")},
     "openai/whisper-large-v3": Weights(license="mit", paper=WHISPER.url),
 }
-# These accept audio of any length, and run on overlapping windows: a step has at least 2 s of context on each side.
+# Model types that accept audio of any length. They run on overlapping windows, so that a time step near the edge of a
+# window still has at least 2 s of context on each side.
 WAVEFORM_TYPES = ("wavlm", "hubert", "wav2vec2", "wav2vec2-bert")
 WINDOW_SECONDS, OVERLAP_SECONDS = 20, 4
 AST_FRAME = Window(KALDI_FRAME, KALDI_HOP)  # one spectrogram frame, in samples
@@ -157,7 +158,10 @@ class Settings(AudioSettings):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WaveformStream(Stream):
-    """Takes audio of any length. The last axis of an input has `window_length`, unless the recording is shorter."""
+    """The stream of a model that takes audio of any length.
+
+    The last axis of each input has `window_length` elements, or fewer if the recording is shorter than one window.
+    """
 
     window_length: int
 
@@ -172,9 +176,10 @@ class HfAudio(TransformersModel, AudioModel):
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
+        """Set the embedding shape and the preprocessing from the checkpoint's config, and return the final settings."""
         name = settings.model_name
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
-        has_steps = "step" in info
+        has_steps = "step" in info  # the model outputs an embedding every 20 ms, not one per window
         if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
             raise SettingsError(
                 Message(
@@ -258,11 +263,12 @@ WINDOW_BUILDERS: dict[str, Callable[[dict[str, Any], AudioTail], AudioWindow]] =
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     """Return what `HfAudio` needs from the configs, including the following sizes where they apply:
 
-    width     of an embedding
-    hop       samples between two frames of the input
-    samples   per window; or `frames`, in spectrogram frames
-    step      samples between two outputs, if there is one per time step
-    field     samples that one such output covers
+    width     the size of an embedding
+    hop       the number of samples between two frames of the input
+    samples   the window length in samples
+    frames    the window length in spectrogram frames, for AST
+    step      the number of samples between two embeddings, if the model outputs several per window
+    field     the receptive field of one such embedding, in samples
     """
     config = checkpoint.load_config()
     if config.model_type not in WINDOW_BUILDERS:

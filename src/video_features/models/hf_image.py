@@ -69,7 +69,8 @@ CHECKPOINTS = {
     "google/siglip-base-patch16-224": Weights(license="apache-2.0", paper="https://arxiv.org/abs/2303.15343"),
     "google/siglip2-base-patch16-224": Weights(license="apache-2.0", paper=SIGLIP_2.url),
 }
-# {model type: what to use instead}. These mask random patches, or take patches instead of images.
+# {unsupported model type: the feature and model to suggest instead}. vit_mae masks random patches, and siglip2 takes
+# patches instead of images.
 UNSUPPORTED_TYPES = {"vit_mae": "timm, as vit_base_patch16_224.mae", "siglip2": "clip, as ViT-B-16-SigLIP2/webli"}
 # The model types whose default output the tests compare with transformers' own output.
 TESTED_TYPES = (
@@ -89,7 +90,8 @@ DEFAULT_OUTPUTS = {
     "cls": "the class token of its vision encoder, not a joint image-text embedding",
     "mean": "the mean of its vision encoder's tokens, not a joint image-text embedding",
 }
-# Measured with trained weights by benchmarks/fast.py. Synthetic weights prove nothing: ResNet-50 fails only if trained.
+# Model types that stay accurate in bf16, as measured by benchmarks/fast.py. Measure a new type with trained weights:
+# ResNet-50, for example, is accurate in bf16 with synthetic weights, but not with trained weights.
 BF16_TYPES = ("siglip", "dinov2", "vit")
 
 
@@ -123,6 +125,7 @@ class HfImage(TransformersModel, FrameModel):
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
+        """Set the preprocessing, the pooling and the embedding shape from the checkpoint's config."""
         checkpoint, name = self.checkpoint, settings.model_name
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         if info["type"] in UNSUPPORTED_TYPES:
@@ -137,7 +140,8 @@ class HfImage(TransformersModel, FrameModel):
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
         layouts = [output.layout for output in self._outputs]
-        # Without a declared patch size, the default must stay the mean: saved outputs do not record the default pool.
+        # A model whose config has no patch size defaults to the mean, even if it has a class token. Do not change this
+        # rule: outputs do not record which default was used, so a resumed run would mix two kinds of embedding.
         default_pool = "cls" if layouts[0].class_indices and info["has_patch_size"] else "mean"
         self.pool = selection.pool or default_pool
         self._selection = replace(selection, pool=self.pool)

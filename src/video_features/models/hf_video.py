@@ -107,7 +107,7 @@ class EncoderTraits:
     """Properties of an architecture that its config does not declare."""
 
     fps: Callable[[int], float] | None = None  # clip length → the authors' sampling rate, usually for Kinetics-400
-    has_class_token: bool = False  # declared, so that the default output needs no tracing of token positions
+    has_class_token: bool = False  # knowing this avoids running the model to find the position of each token
     has_text_encoder: bool = False
 
     @property
@@ -115,7 +115,7 @@ class EncoderTraits:
         return "embedding" if self.has_text_encoder else "mean"
 
 
-# By the config's `model_type`. The comments name the source of each rate.
+# The keys are the `model_type` of a config. Each comment gives the authors' frame sampling and its source.
 ENCODER_TRAITS = {
     # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). The evaluation on Kinetics-400 takes
     # 16 frames at a step of 4 (configs/eval/vitl/k400.yaml).
@@ -139,8 +139,8 @@ CHECKPOINTS = {
     "MCG-NJU/videomae-base": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
     "MCG-NJU/videomae-large": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
     "MCG-NJU/videomae-base-finetuned-kinetics": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
-    # `main` has only Flax weights. The weights for transformers are in pull requests, at the commits that mteb
-    # evaluates (mteb/models/model_implementations/videoprism_models.py).
+    # The `main` branch of these repositories has only Flax weights. The weights for transformers are in pull requests.
+    # We pin the commits that mteb evaluates (mteb/models/model_implementations/videoprism_models.py).
     "google/videoprism-base-f16r288": Weights(
         revision="2be2ef51d0d611d0fadf21a6d1470a4ad4af9249", license="apache-2.0", paper=VIDEO_PRISM.url
     ),
@@ -198,6 +198,7 @@ class HfVideo(TransformersModel, ClipModel):
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
+        """Set the preprocessing and the embedding shape, and return the settings with the model's defaults."""
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
@@ -207,8 +208,8 @@ class HfVideo(TransformersModel, ClipModel):
         if selection.modules:  # hooks read the submodules later, so build the model with its default output
             selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)
         pool, frames = selection.pool, settings.stack_size
-        tubelet = info["frames_per_step"]
-        _check_pool(settings.model_name, selection, self.traits, Window(frames, settings.step_size), tubelet)
+        frames_per_step = info["frames_per_step"]
+        _check_pool(settings.model_name, selection, self.traits, Window(frames, settings.step_size), frames_per_step)
         load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
         size = get_input_size(self.transform, info["size"])
@@ -245,7 +246,8 @@ def _describe_outputs(
 ) -> list[EncoderOutput]:
     """Return the layout of each selected output, for clips of `frames` frames of this (height, width)."""
     explain = partial(_explain_unsupported, frames, family.info["frames"])
-    # The mean of a known encoder's tokens needs no tracing, because its traits declare whether it has a class token.
+    # Finding the grid position of each token takes extra work, called tracing. To average the tokens, it is enough to
+    # know whether a class token comes first, and `ENCODER_TRAITS` declares that for the known encoders.
     is_declared = family.info["type"] in ENCODER_TRAITS and selection == OutputSelection(pool="mean")
     outputs = family.checkpoint.select_outputs([3, frames, *size], selection, explain, traces=not is_declared)
     if is_declared and family.traits.has_class_token:
@@ -254,7 +256,7 @@ def _describe_outputs(
 
 
 def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
-    """The tokens of a single frame have the grid (1, h, w)."""
+    """Turn a token grid (h, w), which a clip with a single time step has, into (1, h, w)."""
     layout = output.layout
     return output._replace(layout=replace(layout, grid=(1, *layout.grid))) if len(layout.grid) == 2 else output
 
@@ -281,7 +283,8 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
 def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, window: Window, tubelet: int) -> None:
     """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
     pool = selection.pool
-    if (pool == "embedding") != traits.has_text_encoder:  # a video-text model has only this output; others lack it
+    # A video-text model supports only pool="embedding", and no other model supports that value.
+    if (pool == "embedding") != traits.has_text_encoder:
         others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
         raise SettingsError(
             Message("{pool}: {} has no such output", name, pool=pool),

@@ -1,6 +1,7 @@
-"""Builds extractors from settings, connects them to their source of segments, and loads their weights.
+"""Builds extractors from settings and loads their weights.
 
-A feature that supplies the segments is added if it is missing: `shots` for segments=shots, `speech` for sentences.
+Some values of the `segments` setting need another feature: segments=shots needs `shots`, and segments=sentences needs
+`speech`. That feature, called the segmenter, is added automatically if the user has not requested it.
 """
 
 from __future__ import annotations
@@ -47,24 +48,26 @@ from .lookup import suggesting_feature
 
 log = logging.getLogger(__name__)
 
-MAX_RESTORED_EXTRACTORS = 8  # that a worker keeps loaded between tasks
+MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
 
-# An added feature takes these settings from the feature that needs it.
+# When `shots` or `speech` is added automatically, it copies these settings from the feature that needs its segments.
 INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
 
 
 class LoadArguments(NamedTuple):
-    """What `load` was given, besides the feature's settings.
+    """The arguments with which `load` created an extractor, other than the feature's settings.
 
-    `show_pred` and `fingerprint` are part of the pickled settings. The fields after them are passed separately, as the
-    `extras` of `restore_extractor`. Add new fields to the extras: if a user's model holds an extractor, the model's
-    digest covers the pickled settings, so changing them would put its saved outputs in conflict.
+    A pickled extractor stores these fields in two places. `show_pred` and `fingerprint` are inside the bytes from
+    `_pickle_settings`. The later fields are passed to `restore_extractor` as `extras`.
+
+    Add new fields to `extras` only. If a user's model holds an extractor, the bytes from `_pickle_settings` are part of
+    the hash that identifies the model. Changing those bytes would make its saved outputs look like another model's.
 
     Attributes:
         feature: The feature's name, or its `CustomFeature`.
         fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Legacy pickles lack
             this field and the fields after it.
-        reports_colors: Whether the extractor has a `ColorNotice`.
+        reports_colors: Whether the extractor may log a notice about how it converts a video's colors (`ColorNotice`).
         given_settings: The names of the settings that the caller or the recipe has chosen.
     """
 
@@ -85,7 +88,11 @@ def build_extractors(
     device: str | None = None,
     is_dry_run: bool = False,
 ) -> list[Extractor]:
-    """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
+    """Build one extractor for each entry of `features`, without loading weights.
+
+    A key of `features` may name a model, such as "siglip". `feature_by_name` then maps that key to the feature that
+    runs the model, such as "hf_image". Raises SettingsError if a table of segments cannot be read.
+    """
     requested = add_segmenting_features(features, None, feature_by_name)
 
     built = {}
@@ -95,8 +102,9 @@ def build_extractors(
             extractor = registry.family(feature).build(settings, predict=predict)
             built[name] = _resolve_outputs(extractor, feature, device, is_dry_run=is_dry_run)
 
-    @cache  # a segmenter is the same object for the run and for all extractors that use it
+    @cache  # so that all extractors share one `shots` or `speech` extractor
     def connect_segments(name: str) -> Extractor:
+        """Return the named extractor with the source of its segments attached: a table, or another extractor."""
         extractor = built[name].changed(name=name, requested_settings=requested[name])
         segments = _get_segments_setting(extractor.settings)
         if segments is None:
@@ -110,7 +118,10 @@ def build_extractors(
 
 
 def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
-    """Select the requested layers, probe unknown shapes, and tie the outputs of a user's model to the model's code."""
+    """Apply the settings that select layers, and find the output shapes that the family does not declare.
+
+    For a user's own model (a `CustomFeature`), also attach the hashes that identify the model in saved outputs.
+    """
     if isinstance(extractor, VideoExtractor):  # it has no streams to probe
         if isinstance(feature, CustomFeature):
             return track_model(extractor, feature)
@@ -146,7 +157,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
         changes["segments"] = str(_resolve_existing(Path(table)))
     model = getattr(settings, "model_name", None)
-    # A folder may happen to be named like a model of the family.
+    # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
     if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
         changes["model_name"] = str(absolute_path(Path(model).expanduser()))
     return replace(settings, **changes)
@@ -157,8 +168,9 @@ def load_extractor(
 ) -> Extractor:
     """Return a copy of the extractor with its models on the device of `run`, by default the best one available.
 
-    `feature` is needed for a `CustomFeature`, of which the extractor has only the name. For `given`, see
-    `LoadArguments.given_settings`.
+    Args:
+        feature: The `CustomFeature` of a user's own model. The extractor itself stores only the feature's name.
+        given: The names of the settings that the caller or the recipe has set explicitly.
     """
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
@@ -171,7 +183,10 @@ def load_extractor(
 
 
 def get_load_arguments(extractor: Extractor) -> LoadArguments:
-    """Return how an extractor was loaded, perhaps in another process. Raises SettingsError unless `load` did so."""
+    """Return the arguments with which `load` created an extractor, even if it has been pickled since.
+
+    Raises SettingsError if the extractor did not come from `load`.
+    """
     loader = extractor.vf_loader
     if loader is None:
         raise SettingsError(
@@ -187,10 +202,10 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
 def restore_extractor(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
 
-    Errors are deferred until then too: `multiprocessing.Pool` waits forever for a task that cannot be unpickled.
-    For `extras`, see `LoadArguments`.
+    An error is also deferred to the first use, because `multiprocessing.Pool` hangs if unpickling a task raises.
+    `extras` are the fields of `LoadArguments` that follow `fingerprint`.
     """
-    # Pools send the extractor again with every task.
+    # A process pool sends the pickled extractor with every task, so its workers cache the rebuilt extractor.
     rebuild = _rebuild_once if is_user_worker() else _rebuild
     try:
         return rebuild(feature, pickled_settings, *extras)
@@ -215,6 +230,7 @@ def obtain_weights(
     pairs = [(extractor, stream) for extractor in extractors for stream in extractor.all_streams()]
     for _, stream in pairs:
         stream.check_memory_before_reading()
+    # A stream's host is the object that holds its checkpoint and its loaded model.
     hosts = {(extractor.name, stream.key): extractor.vf_get_host(stream) for extractor, stream in pairs}
     for key, host in hosts.items():
         if key not in verified:
@@ -232,13 +248,13 @@ def warn_without_classes(extractors: Iterable[Extractor]) -> None:
 
 
 def get_label_files(extractors: Iterable[Extractor]) -> list[SegmentFile]:
-    """Return the extractors' segment files that name no video, such as subtitles."""
+    """Return the extractors' label files: files such as subtitles, which list time ranges but no video names."""
     tables = (extractor.table for extractor in extractors)
     return [table for table in tables if isinstance(table, SegmentFile) and table.is_label_file]
 
 
 def check_segment_tables(extractors: Iterable[Extractor], videos: Sequence[Video]) -> None:
-    """Raise SettingsError if a row in a table of segments may mean several videos."""
+    """Raise SettingsError if the video name in a row of a segment table matches more than one of the videos."""
     for extractor in extractors:
         if isinstance(extractor.table, SegmentFile):
             extractor.table.check_unambiguous(videos)
@@ -251,7 +267,7 @@ def match_labels_by_stem(extractors: Iterable[Extractor]) -> None:
 
 
 def has_several_videos(videos: Iterable[Video]) -> bool:
-    """Return False if all items are one video or segments of it. Stops reading at the second video."""
+    """Return False if all items refer to the same video file. Iteration stops as soon as a second file appears."""
     paths = (video.key()[0] for video in videos)
     first = next(paths, None)
     return first is None or any(path != first for path in paths)
@@ -265,14 +281,15 @@ def add_segmenting_features(
     """Prepend `shots` or `speech` if another feature takes its segments from them.
 
     Args:
-        root: The output folder. Shots and transcripts that are already saved there keep their settings.
-        feature_by_name: The feature of each key of `features` that is a model.
+        root: The output folder. If it already holds shots or transcripts, the added feature reuses their settings.
+        feature_by_name: Maps each key of `features` that names a model to its feature, as "siglip" to "hf_image".
     """
     features = dict(features)
     added = {}
     present = {name: (feature_by_name or {}).get(name, name) for name in features}
     for key, feature in present.items():
-        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:  # meant for other features
+        # segments=sentences reaches every feature of the run, but `speech` cannot be split by its own sentences.
+        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
         name = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
@@ -282,14 +299,16 @@ def add_segmenting_features(
 
 
 def _resolve_existing(path: Path) -> Path:
-    """Make the path of a file or folder absolute. A missing one stays as it was typed, for the error message."""
+    """Return the absolute path if it exists. Otherwise return it unchanged, so that errors show what was typed."""
     return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
 def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
-    """Pickle plain values: a family's settings class may be created at run time.
+    """Pickle the values from which `_rebuild` can build the extractor again.
 
-    The fingerprint keeps a worker from reusing an extractor whose files have been replaced.
+    Settings are stored as dictionaries, because a settings class that is created at run time cannot be pickled. Workers
+    cache extractors by the returned bytes. The bytes include a hash of the checkpoint and the segment table, so that
+    replacing either file makes a worker build a new extractor.
     """
     values = {}
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
@@ -316,13 +335,21 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     """Build an extractor from the result of `_pickle_settings`. Its models are loaded on first use."""
-    extractor_name, values, device, *arguments = pickle.loads(pickled_settings)
+    extractor_name, settings_by_name, device, *arguments = pickle.loads(pickled_settings)
     loaded_with = LoadArguments(feature, *arguments, *extras)
     show_pred = loaded_with.show_pred
     color_notice = ColorNotice() if loaded_with.reports_colors else None
-    by_name = {name: feature if name == feature else name for name in values}  # keeps a `CustomFeature`
-    features = {name: registry.family(by_name[name]).Settings(**settings) for name, settings in values.items()}
-    extractors = build_extractors(features, predict=show_pred, feature_by_name=by_name, device=device)
+
+    # The first name is the extractor's own feature. A second name is the feature that supplies its segments.
+    feature_by_name = {name: name for name in settings_by_name}
+    if feature in feature_by_name:
+        # `feature` may be a `CustomFeature`, a str subclass that equals its name but also carries the user's model.
+        feature_by_name[feature] = feature
+    features = {}
+    for name, values in settings_by_name.items():
+        features[name] = registry.family(feature_by_name[name]).Settings(**values)
+
+    extractors = build_extractors(features, predict=show_pred, feature_by_name=feature_by_name, device=device)
     extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
     restore = partial(restore_extractor, feature, pickled_settings, *extras)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
@@ -352,21 +379,23 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     provenance = _find_saved_provenance(feature, root)
     recorded = {} if provenance is None else _restore_settings(provenance, settings_class)
     if feature == SHOTS and recorded:
-        recorded.setdefault("decoder", "cpu")  # the default is not recorded
+        # Outputs omit `decoder` if it was "cpu". Restore it, or the consumer's decoder would be inherited.
+        recorded.setdefault("decoder", "cpu")
     if feature == SHOTS and isinstance(consumer, VisualSettings):
         names = sorted(list_settings(Group.RENDERING, Group.REGION))
         rendering = {name: get_shared(consumer, name) for name in names}
-        if not recorded:  # new shots are detected in the same frames
+        if not recorded:  # no shots are saved yet, so detect them in the frames that the consumer sees
             inherited |= rendering
         elif root:
             _warn_if_shots_ignore(rendering, recorded, root)
-    for stream in inherited.keys() & {"video_stream", "audio_stream"}:  # another stream has other cuts or words
+    # The segments must come from the stream that the consumer reads, even if the saved ones came from another stream.
+    for stream in inherited.keys() & {"video_stream", "audio_stream"}:
         recorded.pop(stream, None)
     return settings_class(**(inherited | recorded))
 
 
 def _warn_if_shots_ignore(rendering: Mapping[str, Any], recorded: Mapping[str, Any], root: Location) -> None:
-    """Warn about the run's `rendering` settings, such as `box`, that the saved shots were detected without."""
+    """Warn if the run has a setting that changes the frames, such as `box`, which the saved shots did not use."""
     ignored = [name for name, value in rendering.items() if value and name not in recorded]
     if ignored:
         without = join_messages(" and ", map(Setting, ignored))
@@ -387,12 +416,14 @@ def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | 
 
 def _restore_settings(provenance: Provenance, settings_class: type[FeatureSettings]) -> dict[str, Any]:
     """Return the settings with which an existing output was requested."""
-    names = {field.name for field in fields(settings_class)} - {"segments"}  # a table is recorded as its hash
+    # `segments` cannot be restored, because outputs store the hash of a segment table and not its path.
+    names = {field.name for field in fields(settings_class)} - {"segments"}
     settings = {name: value for name, value in provenance.requested_settings.items() if name in names}
     if provenance.fast is not None:
         settings["fast"] = True
     for weights in provenance.weights.values():
         folder = Path(weights.file).parent
         if provenance.model_name and folder.name == provenance.model_name:
-            settings["model_name"] = str(folder)  # a checkpoint folder is recorded without its path
+            # Outputs store only the name of a checkpoint folder. Recover its path from the path of the weights.
+            settings["model_name"] = str(folder)
     return settings

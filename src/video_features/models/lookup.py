@@ -46,19 +46,25 @@ IMAGE_CONFIG_KEYS = {"image_size", "num_channels", "patch_size", "vision_config"
 
 
 class Selection(NamedTuple):
-    """A feature, and the model that its name selected. `model` is None for the name of the feature itself."""
+    """What a name given by the user stands for: "siglip" selects the feature `hf_image` and a SigLIP model.
+
+    `model` is None if the user named a feature, such as "hf_image".
+    """
 
     feature: str
     model: str | None = None
 
 
 def list_names() -> list[str]:
-    """Return the names of all features, and the well-known names."""
+    """Return the names of all features, and the short model names in `WELL_KNOWN`, such as "siglip"."""
     return sorted({*registry.names(), *WELL_KNOWN})
 
 
 def format_config_command(selections: Mapping[str, Selection]) -> str:
-    """Return the command that lists the settings of these features, or "" if no command can name them."""
+    """Return the `video-features config` command that lists the settings of these features.
+
+    Returns "" if one of the features cannot be written on a command line.
+    """
     arguments = []
     for name, (feature, _) in selections.items():
         argument = feature.file if isinstance(feature, CustomFeature) else name
@@ -71,7 +77,9 @@ def format_config_command(selections: Mapping[str, Selection]) -> str:
 def resolve_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], base: Container[str] = ()
 ) -> dict[str, Any]:
-    """Return the settings as `address_settings` does, and add the settings that select the models.
+    """Normalize the keys with `address_settings`, and add a setting for each model that was selected by name.
+
+    For example, the name "siglip" adds `siglip.model_name`, whose value is SigLIP's Hub repository.
 
     Args:
         base: The keys of a config file or recipe that the result will override. If the file chooses a model for a
@@ -92,10 +100,13 @@ def resolve_settings(
 
 
 def address_settings(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings without aliases, keyed by `setting`, or by `name.setting` if they are for one extractor.
+    """Flatten nested settings, and replace aliases such as `fps` with the full setting names.
 
-    `siglip={"fps": 1}` becomes `siglip.extraction_fps`. Unless an extractor is named `hf_image`, `hf_image.fps` is for
-    all models of that feature that have no such setting of their own.
+    In the result, a plain key applies to all extractors, and a key `name.setting` applies to one extractor. For
+    example, `siglip={"fps": 1}` becomes `siglip.extraction_fps`.
+
+    The prefix may also be a feature. `hf_image.fps` applies to every model that `hf_image` runs, unless the model has
+    its own `fps`. If an extractor is itself named `hf_image`, the setting applies to that extractor only.
     """
     features = {name: selection.feature for name, selection in selections.items()}
     prefixes = [*features, *features.values()]
@@ -103,30 +114,34 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
     for key, value in settings.items():
         if key and key in sections and isinstance(value, Mapping):
             sections[key].update(drop_empty_values(value))
-        elif key in features and value is None:  # everything in the section is commented out
+        elif key in features and value is None:  # an empty section of a YAML file
             continue
         else:
             name, setting = split_setting_name(key, prefixes)
             sections[name][setting] = value
     addressed = _resolve_aliases(sections[""], features.values())
     for name, feature in features.items():
-        inherited = {} if feature in features else _resolve_aliases(sections[feature], [feature])
+        is_extractor_name = feature in features  # if so, the feature's section is for that extractor alone
+        inherited = {} if is_extractor_name else _resolve_aliases(sections[feature], [feature])
         own = _resolve_aliases(sections[name], [feature])
         addressed |= {f"{name}.{setting}": value for setting, value in (inherited | own).items()}
     return addressed
 
 
 def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> dict[str, Any]:
-    """Rename `model`, `fps` and `colors` to the settings that they stand for, unless a feature uses that name."""
+    """Replace the aliases `model`, `fps` and `colors` with the full setting names.
+
+    An alias is left as it is if one of the features has a real setting of that name.
+    """
     classes = [registry.family(feature).Settings for feature in features]
-    taken = {name for cls in classes for name in get_setting_names(cls)}
-    targets = {ALIASES["model_name"]: "model_name"}
-    if "model_name" not in taken:
-        targets[ALIASES["model_name"]] = _find_model_setting(classes)
-    targets |= {ALIASES[setting]: setting for setting in ("extraction_fps", "colours")}
+    setting_names = {name for cls in classes for name in get_setting_names(cls)}
+    setting_by_alias = {ALIASES["model_name"]: "model_name"}
+    if "model_name" not in setting_names:
+        setting_by_alias[ALIASES["model_name"]] = _find_model_setting(classes)
+    setting_by_alias |= {ALIASES[setting]: setting for setting in ("extraction_fps", "colours")}
     resolved = {}
     for key, value in settings.items():
-        name = key if key in taken else targets.get(key, key)
+        name = key if key in setting_names else setting_by_alias.get(key, key)
         if name != key and name in settings:
             raise SettingsError(f"{key} and {name} are the same setting: give only one of them")
         resolved[name] = value
@@ -155,12 +170,14 @@ def list_selected(selections: Mapping[str, Selection]) -> list[str]:
 
 
 def select_all(names: str | Sequence[str], *, use_hub: bool = True) -> dict[str, Selection]:
-    """Return what each name stands for. A run has one extractor for each of these names."""
+    """Return the feature and model that each name selects. A run has one extractor for each name."""
     return {str(name): select(name, use_hub=use_hub) for name in registry.split(names)}
 
 
 def select(name: str, *, use_hub: bool = True) -> Selection:
-    """Return the feature that a name stands for. Only a Hub repository that no family lists needs the network.
+    """Return the feature and model that a name selects.
+
+    The network is used only to read the config of a Hub repository that is not in any family's list of models.
 
     Raises:
         SettingsError: The name is neither a feature nor a supported model.
@@ -170,7 +187,7 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
         return Selection(name)
     check_not_a_model_file(name)
     if name and not _is_checkpoint_folder(name) and name not in list_names():
-        check_not_adapter(Path(name))
+        check_not_adapter(Path(name))  # a folder with only a PEFT adapter gets its own error message
     if selection := _find_model(name, use_hub=use_hub):
         return selection
     raise SettingsError(explain_unknown_name("feature", name, list_names(), see="video-features models"))
@@ -186,7 +203,7 @@ def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str
 
 
 def is_input_path(name: str) -> bool:
-    """Return whether an argument is evidently an input, and not a model."""
+    """Return whether a command-line argument is clearly an input file, folder or URL, and not a model."""
     if is_model_file(name):
         return False
     if os.path.lexists(name):
@@ -222,7 +239,7 @@ def _describe_wrong_feature(feature: str, model: str, intended: Selection, comma
 
 
 def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
-    """Return what `model` stands for, unless it is a model of `feature`.
+    """Return the feature and model that the user probably meant, if `model` belongs to another feature.
 
     Args:
         is_unknown: Whether `feature` has rejected the name. Only then is the name looked up on the Hub.
@@ -247,7 +264,7 @@ def _find_close_repositories(name: str, repositories: Sequence[str]) -> list[str
 
 
 def _raise_if_misspelled(model: str, listed: Sequence[str], error: VideoFeaturesError) -> None:
-    """If a download failed and a listed model has a similar name, suggest it instead of fetching `model`."""
+    """If `error` is a failed download and `model` resembles a `listed` name, raise a "did you mean" error."""
     repository = model.partition("@")[0]
     if not isinstance(error, DownloadError) or repository in listed:
         return
@@ -256,7 +273,10 @@ def _raise_if_misspelled(model: str, listed: Sequence[str], error: VideoFeatures
 
 
 def _check_has_owner(entry: Entry, requested: str) -> None:
-    """Raise SettingsError for a size in place of a repository, as in `whisper --model tiny`."""
+    """Raise SettingsError unless `requested` is a folder or has the form OWNER/NAME.
+
+    For `whisper --model tiny`, the error suggests `openai/whisper-tiny`.
+    """
     if "/" in requested or _config_path(requested).parent.is_dir():
         return
     listed = [model for model in registry.family(entry.feature).list_models() if entry.name in model.casefold()]
@@ -270,9 +290,10 @@ def _check_has_owner(entry: Entry, requested: str) -> None:
 
 
 def _choose_model(name: str, model: str, requested: Any) -> Any:
-    """Return the `requested` model, or else `model`, which `name` stands for.
+    """Choose between `model`, which the user's `name` selects, and the model `requested` with `--model`.
 
-    Only a well-known name can be given another model, as in `whisper --model openai/whisper-small`.
+    `--model` may override a short name in `WELL_KNOWN`, as in `whisper --model openai/whisper-small`. Any other name
+    already identifies one model, so requesting a different model raises SettingsError.
     """
     if requested in (None, name, model):
         return model
@@ -290,7 +311,8 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
         return Selection(entry.feature, entry.model)
     if name.startswith(TIMM_PREFIX):
         return Selection("timm", name)
-    if name.isalpha() or not name or is_input_path(name):  # a misspelled feature must not import PyTorch
+    # A plain word is probably a misspelled feature. Stop here, because listing all models can import PyTorch.
+    if name.isalpha() or not name or is_input_path(name):
         return None
     if listed := _find_listed_model(name):
         return listed

@@ -2,7 +2,7 @@
 
 A family is a file or folder in `video_features.models`, or a module that an installed package registers in the entry
 point group `video_features.families`. There is no central list, and a family is imported only when it is needed.
-A `CustomFeature` brings its own family.
+A user's own model needs no lookup: its `CustomFeature` holds the family.
 """
 
 from __future__ import annotations
@@ -77,8 +77,9 @@ def split(features: str | Sequence[str]) -> list[str]:
         if not isinstance(name, str):
             raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(name)}')
         feature = name if isinstance(name, CustomFeature) else name.strip()
-        first = unique.setdefault(feature, feature)
-        is_same_model = getattr(first, "digest", None) == getattr(feature, "digest", None)  # see `CustomFeature`
+        earlier = unique.setdefault(feature, feature)
+        # Two of the user's own models can have the same name. Only their digests tell them apart.
+        is_same_model = getattr(earlier, "digest", None) == getattr(feature, "digest", None)
         if not is_same_model:
             raise SettingsError(f"two models are named {name}", hints=["extract them separately, under two names"])
     return list(unique)

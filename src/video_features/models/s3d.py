@@ -35,7 +35,8 @@ PAPER = Paper(
     year=2018,
     url="https://arxiv.org/abs/1712.04851",
 )
-# The last feature map must cover the pooling window of 2 time steps and 7 × 7 positions.
+# The smallest clip length and crop size (in pixels) for which the last feature map is as large as the final pooling
+# window of 2 time steps and 7 × 7 positions.
 MIN_FRAMES, MIN_CROP = 13, 209
 # torchvision's layer numbers within a block → the published names. A separable convolution is a spatial convolution
 # (s) followed by a temporal one (t).
@@ -43,7 +44,7 @@ LAYERS = {"0": "conv", "1": "bn", "0.0": "conv_s", "0.1": "bn_s", "1.0": "conv_t
 
 
 def to_kylemin_module(name: str) -> str:
-    """Map torchvision's name of a block or a branch to the authors'."""
+    """Convert torchvision's name of a block or a branch to its name in the published checkpoint."""
     is_block = re.fullmatch(r"features(\.\d+(\.branch\d)?)?", name)
     return name.replace("features", "base") if is_block else name
 
@@ -62,7 +63,8 @@ class S3DTransform(ImageTransform):
         if len(self.resize) == 2:
             return None
         side, shorter = self.resize[0], min(height, width)
-        # For some heights, such as 568, the scale factor gives 223 pixels. The reference keeps that; we need 224.
+        # For some sizes, such as 568, rounding makes the scale factor yield 223 pixels instead of 224. The crop needs
+        # 224 pixels, so return None in that case, which resizes to an exact size.
         return side / shorter if math.floor(shorter * (side / shorter)) >= side else None
 
 

@@ -121,8 +121,8 @@ class TorchvisionVideo(ClipModel):
         return tuple(_infer_output_shape(self.model_name, self.settings.stack_size))
 
     def get_transform(self) -> Callable[[Any], Any]:
-        # torchvision rounds resized pixels to integers. Floating-point differences before that rounding change at
-        # most 3 in 100,000 values of random images, by 1.
+        # torchvision rounds resized pixels to integers. Our floating-point arithmetic differs slightly, so at most 3 in
+        # 100,000 pixel values of a random image round to the neighboring integer.
         fields = _inspect_weights(self.model_name)["transform"]
         return build_image_transform(fields, self._build_library_transform, self.settings)
 
@@ -166,7 +166,7 @@ def _inspect_weights(model_name: str) -> dict[str, Any]:
 
 
 def _get_license(recipe: str) -> str:
-    """Return the original authors' license. torchvision declares none for the weights that it trained."""
+    """Return the license of the project at the URL `recipe`, or "" for weights that torchvision trained itself."""
     return next((name for prefix, name in AUTHOR_LICENSES.items() if recipe.startswith(prefix)), "")
 
 

@@ -50,12 +50,18 @@ class PatchSettings(ResizeSettings, FrameSettings):
 
     @property
     def reads_patches(self) -> bool:
-        """Whether the library's own method supplies the tokens. With `modules`, hooks on the model supply them."""
+        """Whether patch tokens are read through the library's own API, such as timm's `forward_intermediates`.
+
+        This is False with the `modules` setting, which reads them with forward hooks instead.
+        """
         return self.pool is not None and not self.selection.modules
 
 
 class PatchSource(NamedTuple):
-    """The selected layers, or None for the final output, and the layout of each."""
+    """Which layers supply the patch tokens, and how each layer arranges its tokens.
+
+    `layers` is None if the tokens come from the model's final output.
+    """
 
     layers: list[int] | None
     layouts: list[TokenLayout]
@@ -65,7 +71,10 @@ class PatchSource(NamedTuple):
 def select_patch_layers(
     found: dict[str, Any], selection: OutputSelection, name: str
 ) -> tuple[PatchSource, tuple[int, ...]]:
-    """Return where the patches come from, and a frame's shape. See `inspect_patches`."""
+    """Return the layers to read patch tokens from, and the shape of one frame's features after pooling.
+
+    `found` is the result of `inspect_patches`.
+    """
     layouts = found["layouts"]
     layers = selection.resolve_layers(len(layouts)) if selection.has_layers else None
     selected = [TokenLayout(**layouts[layer - 1]) for layer in layers or [1]]
@@ -73,7 +82,7 @@ def select_patch_layers(
 
 
 def check_pooled_shape(layouts: Sequence[TokenLayout], selection: OutputSelection, name: str) -> tuple[int, ...]:
-    """Return the shape of one time step, and warn if its values are in doubt."""
+    """Return the shape of one time step after pooling. Warn if the pooling relies on an uncertain token layout."""
     shape = selection.get_shape(layouts, name)
     doubt = selection.describe_doubt(layouts, name)
     if doubt is not None:

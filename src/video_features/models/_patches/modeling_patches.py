@@ -28,7 +28,7 @@ class FeatureMapReader(Protocol):
 
 
 class PatchEncoder(nn.Module):
-    """Images (B, 3, H, W) → the pooled tokens of some layers, or of the map that the model pools."""
+    """Maps images (B, 3, H, W) to the pooled tokens of the selected layers, or of the final feature map."""
 
     def __init__(
         self, model: Any, read_maps: FeatureMapReader, selection: OutputSelection, source: PatchSource
@@ -46,6 +46,7 @@ class PatchEncoder(nn.Module):
         if self._layers is None:
             maps = self._read_maps(self.model, images, indices=1, norm=True, stop_early=False)
         else:
+            # The library returns layers in ascending order. Put them back into the order that the user gave.
             indices = sorted(layer - 1 for layer in self._layers)
             ascending = self._read_maps(self.model, images, indices=indices, norm=False, stop_early=True)
             maps = [ascending[indices.index(layer - 1)] for layer in self._layers]
@@ -55,7 +56,8 @@ class PatchEncoder(nn.Module):
 def _get_forward_features(model: Any) -> Any:
     """Return timm's `forward_features`, or None for other models. open_clip holds a timm model as `trunk`.
 
-    This method is preferred, because the last stage of `forward_intermediates` may precede the final feature map.
+    `forward_features` is preferred to `forward_intermediates`, because some models have more layers between their last
+    intermediate stage and their final feature map.
     """
     return getattr(getattr(model, "trunk", model), "forward_features", None)
 
@@ -67,7 +69,11 @@ def _to_tokens(maps: Tensor, prefix_tokens: Tensor | None) -> LayerTokens:
 def inspect_patches(
     model: Any, read_maps: FeatureMapReader, input_shape: Sequence[int], all_layers: bool
 ) -> dict[str, Any]:
-    """Return the fields of the `TokenLayout` of each layer, or only of the final output, for an image (3, H, W)."""
+    """Run the model on a blank image of shape `input_shape`, (3, H, W), to find how its tokens are arranged.
+
+    In the result, "layouts" has the fields of a `TokenLayout` for every layer if `all_layers` is true, and otherwise
+    for the final output only. "uses_forward_features" is whether timm's `forward_features` supplies the tokens.
+    """
     device = next(model.parameters()).device
     images = torch.zeros(1, *input_shape, device=device)
     forward_features = _get_forward_features(model)

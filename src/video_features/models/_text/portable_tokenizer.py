@@ -23,7 +23,7 @@ PROBE_TEXTS = (
     "long enough to be truncated, " * 2000,
 )
 
-# By the name of open_clip's cleaning function.
+# {name of open_clip's text cleaning function: the `CLEANING_STEPS` that reproduce it}
 OPEN_CLIP_CLEANING = {
     "_clean_lower": ("encoding", "whitespace", "lowercase"),
     "_clean_whitespace": ("encoding", "whitespace"),
@@ -34,14 +34,15 @@ OPEN_CLIP_CLEANING = {
 
 @dataclass(frozen=True, kw_only=True)
 class PortableTokenizer:
-    """A tokenizer whose fields are JSON values.
+    """A tokenizer that can be cached as JSON, and that runs without PyTorch.
 
     Attributes:
-        library: The package that runs it.
-        model: For tokenizers, its JSON, which includes truncation and padding. For sentencepiece, its model in Base64.
+        library: The package that runs the tokenizer.
+        model: The serialized tokenizer. For the `tokenizers` package, this is JSON that includes the truncation and
+            padding. For `sentencepiece`, it is the model file in Base64.
         cleaning: The keys of the `CLEANING_STEPS` to apply first, in order.
         prompt: Text to prepend.
-        length: For sentencepiece, the fixed number of tokens. The end-of-text token fills the rest.
+        length: For `sentencepiece`, the number of tokens returned. Shorter texts are padded with the end-of-text token.
         has_mask: Whether to return the attention mask too.
     """
 
@@ -64,7 +65,7 @@ class PortableTokenizer:
         """Return whether the text has more tokens than `tokenize` returns."""
         text = self._clean(text)
         if self.library == "sentencepiece":
-            return len(self._backend.encode(text)) + 1 > self.length
+            return len(self._backend.encode(text)) + 1 > self.length  # + 1 for the end-of-text token
         limit = self._backend.truncation["max_length"]
         is_full = sum(self._backend.encode(text).attention_mask) == limit
         return is_full and len(self._unlimited_backend.encode(text).ids) > limit
@@ -113,8 +114,10 @@ def describe_tokenizer(convert: Callable[[], PortableTokenizer], original: Calla
 def convert_transformers_tokenizer(
     tokenizer: Any, length: int, *, pads: bool, cleaning: Sequence[str], has_mask: bool = False
 ) -> PortableTokenizer:
-    """Convert a tokenizer that truncates to `length` tokens and, if it `pads`, fills up to that length."""
-    if type(tokenizer).__name__ == "SiglipTokenizer":  # its published tokenizer.json keeps "/", "<" and ">"
+    """Convert a transformers tokenizer. Texts are truncated to `length` tokens, and padded to it if `pads` is true."""
+    # SigLIP's tokenizer removes all punctuation, but its published tokenizer.json keeps "/", "<" and ">". So use its
+    # sentencepiece model instead.
+    if type(tokenizer).__name__ == "SiglipTokenizer":
         model = base64.b64encode(tokenizer.sp_model.serialized_model_proto()).decode()
         steps = (*cleaning, "punctuation", "whitespace")
         return PortableTokenizer(library="sentencepiece", model=model, cleaning=steps, length=length)
@@ -132,7 +135,7 @@ def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
     """Convert CLIP's byte-pair encoding, or open_clip's wrapper of a transformers tokenizer."""
     length = tokenizer.context_length
     cleaning = OPEN_CLIP_CLEANING[tokenizer.clean_fn.__name__]
-    if not hasattr(tokenizer, "bpe_ranks"):
+    if not hasattr(tokenizer, "bpe_ranks"):  # a wrapper of a transformers tokenizer
         return convert_transformers_tokenizer(tokenizer.tokenizer, length, pads=True, cleaning=cleaning)
     from tokenizers import Regex, Tokenizer, models, pre_tokenizers, processors
 

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Each input shape is a conversion of its own, so OpenVINO gets one text at a time, and texts of varying length are
-# padded to this many tokens, or to twice as many, and so on.
+# OpenVINO converts the model again for each input shape. To keep the shapes few, it gets one text at a time, padded to
+# 80, 160, 320, … tokens.
 MIN_PADDED_LENGTH = 80
 TORCH_BATCH_SIZE = 64
 
@@ -42,9 +42,10 @@ class TextEncoder:
 
     Args:
         name: The model name, for messages.
-        load_tower: Loads the model in PyTorch. With OpenVINO, it is called only until everything is cached.
+        load_tower: Loads the PyTorch text model. With OpenVINO, it is not called once the converted model and tokenizer
+            are cached.
         files: The weights and the tokenizer files. With `variant`, they identify the encoder in the cache.
-        variant: Anything else that the encoder depends on.
+        variant: A part of the cache key, which distinguishes encoders that are built from the same files.
         runtime: The `runtime` setting.
         weights_key: The `weights_key` setting.
 
@@ -85,7 +86,10 @@ class TextEncoder:
         return np.concatenate([embeddings for _, embeddings, _ in self.run_batches(texts)])
 
     def tokens(self, texts: Sequence[str]) -> list[Array]:
-        """Return the last hidden state of each text, float32 (tokens, width), with its markers but without padding."""
+        """Return the last hidden state of each text, float32 (tokens, width).
+
+        The result includes the start and end tokens, but no padding tokens.
+        """
         padded: list[Array] = []
         for _, _, features in self.run_batches(texts):
             if features is None:
@@ -98,7 +102,8 @@ class TextEncoder:
         ids, *masks = self._tokenizer.tokenize(text)
         if masks:
             return np.flatnonzero(masks[0])
-        # Without a mask, find the padding token at the end of an empty text, and strip it from the end of this text.
+        # There is no attention mask. An empty text ends in padding, which reveals the ID of the padding token. Strip
+        # that token from the end of this text.
         (empty,) = self._tokenizer.tokenize("")
         pad_id = empty[-1]
         length = len(ids)
@@ -129,7 +134,7 @@ class TextEncoder:
                 yield ids, *self._runner(batch)
 
     def _pad(self, tokens: Tokens) -> list[Array]:
-        """Convert to arrays. Unless the tokenizer has padded them, pad to `MIN_PADDED_LENGTH` × a power of two."""
+        """Convert one text's tokens to arrays. If they are unpadded, pad to `MIN_PADDED_LENGTH` × a power of two."""
         if self._padding is None:
             return [np.array(values, np.int64) for values in tokens]
         pad_id, max_length = self._padding
@@ -173,6 +178,6 @@ class TextEncoder:
 
 
 def build_zero_shot_head(load_encoder: Callable[[Path], TextEncoder], texts: Sequence[str], path: Path) -> ZeroShotHead:
-    """Build a zero-shot classifier with the model's own calibration. See `ZeroShotPrompts.build_head`."""
+    """Build a zero-shot classifier whose classes are `texts`, with the model's own logit scale and bias."""
     encoder = load_encoder(path)
     return ZeroShotHead(encoder.embed(texts), **asdict(encoder.calibration), warning=encoder.describe_truncation(texts))
