@@ -173,11 +173,10 @@ def test_function_whose_calls_change_between_passes_is_refused(pool):
         embed(Apply(forward, cnn=make_model(), offset=None), pool="mean")
 
 
-def test_submodule_that_gets_chunks_of_the_batch_needs_batches_of_one():
+def test_submodule_that_gets_chunks_of_the_batch_runs_with_batches_of_one(caplog):
     model = Apply(lambda self, x: torch.cat([self.cnn(chunk) for chunk in x.split(2)]), cnn=make_model())
-    with pytest.raises(SettingsError, match="batch_size=1"):
-        embed(model, modules="cnn")
-    features = load(model, modules="cnn", batch_size=1, device="cpu").extract(WIDE, source_fps=1)
+    features = load(model, modules="cnn", batch_size=4, device="cpu").extract(WIDE, source_fps=1)
+    assert "batches of one" in caplog.text
     assert_close(features.embeddings, model(to_pixels()).mean((2, 3)))
 
 
@@ -292,8 +291,10 @@ def test_tokens_sorted_by_their_values_have_no_grid(caplog):
     assert "keeps the model's order" in caplog.text
 
 
-@pytest.mark.parametrize("settings", [{}, {"pool": "mean"}, {"modules": "0"}], ids=str)
-def test_probe_takes_at_most_eight_passes_per_input_size(settings):
+@pytest.mark.parametrize(
+    ("settings", "tracing_passes"), [({}, 0), ({"pool": "mean"}, 3), ({"modules": "0"}, 3)], ids=str
+)
+def test_probe_takes_seven_passes_besides_tracing(settings, tracing_passes):
     sizes = []
 
     def record(module, inputs):
@@ -302,11 +303,11 @@ def test_probe_takes_at_most_eight_passes_per_input_size(settings):
 
     with nn.modules.module.register_module_forward_pre_hook(record):
         extractor = load(make_model(nn.AdaptiveAvgPool2d(1), nn.Flatten()), batch_size=4, device="cpu", **settings)
-        assert 0 < len(sizes) <= 8
+        assert 0 < len(sizes) <= 7 + tracing_passes
         for frames in (WIDE, UPRIGHT, WIDE, UPRIGHT):
             extractor.extract(frames, source_fps=1)
     for size in ((32, 48), (48, 32)):
-        assert 0 < sizes.count(size) - 2 <= 8  # two passes have extracted
+        assert 2 <= sizes.count(size) <= 2 + 8  # two passes have extracted
 
 
 @pytest.mark.parametrize("format", ["parquet", "lance"])

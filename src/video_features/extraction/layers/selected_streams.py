@@ -16,7 +16,8 @@ from ...runtimes.base import Array
 from ..extractor import Extractor
 from ..inference.fast_mode import FastChoices
 from ..predictions.zero_shot import to_unit_length
-from ..probing.probe import BatchFactory, ModelProbe, Shape
+from ..probing.probe import BatchFactory, ModelProbe
+from ..probing.probe_result import Shape
 from ..stream import Stream, normalize_embeddings, split_outputs
 from .selection import OutputSelection, TracedOutputs
 

@@ -22,7 +22,15 @@ from ...runtimes.model_runner import ModelRunner
 from ...runtimes.pytorch import TorchRuntime
 from ..inference.model_host import ModelHost
 from .batch_check import TOLERANCES, is_close
-from .probe_passes import CpuOnly, ProbePasses, build_on, describe_hardware, fork_random_states, probing_on
+from .probe_passes import (
+    CpuOnly,
+    PrecisionRecorder,
+    ProbePasses,
+    build_on,
+    describe_hardware,
+    fork_random_states,
+    probing_on,
+)
 from .probe_result import Details, ProbeResult
 
 if TYPE_CHECKING:
@@ -111,9 +119,13 @@ class ModelMeasurer(Generic[Details]):
                     f"{self._stream.model} returns the shape {first.shape} for a batch of one input",
                     hints=["make it return (batch, dimension), as with flatten(1) instead of squeeze()"],
                 )
-            precision = passes.find_precision(wrapper)
-            agree = partial(self._probe.outputs_agree, details, TOLERANCES[precision])
-            is_batch_independent = passes.matches_in_batch(wrapper, [first, second], agree)
+            recorder = PrecisionRecorder(wrapper)
+            is_batch_independent = False
+            with log_and_ignore(Exception, log, "%s fails on a batch of two inputs", self._stream.model), recorder:
+                together = passes.compute(wrapper, 0, 1)
+                tolerance = TOLERANCES[recorder.precision]
+                alone = np.concatenate([first, second])
+                is_batch_independent = self._probe.outputs_agree(details, tolerance, together, alone)
         split = partial(self._probe.split_features, details=details)
         outputs = zip(split(first), split(second), strict=True)
         result = ProbeResult(
@@ -124,16 +136,16 @@ class ModelMeasurer(Generic[Details]):
             is_batch_independent=is_batch_independent,
             details=details,
             hardware=describe_hardware(device),
-            precision=precision,
+            precision=recorder.precision,
         )
         return wrapper, result, second
 
     def _mixes_contrasting_inputs(self, wrapper: nn.Module, result: ProbeResult[Details], device: Device) -> bool:
         with log_and_ignore(Exception, log, "%s rejects contrasting inputs", self._stream.model), fork_random_states(0):
             passes = ProbePasses(self._probe.generated_inputs.make_contrasting_inputs(), device)
-            alone = [passes.compute(wrapper, index) for index in (0, 1)]
-            agree = partial(self._probe.outputs_agree, result.details, TOLERANCES[result.precision])
-            return not passes.matches_in_batch(wrapper, alone, agree)
+            together = passes.compute(wrapper, 0, 1)
+            expected = np.concatenate([passes.compute(wrapper, 0), together[1:]])  # the loud input only sets the scale
+            return not self._probe.outputs_agree(result.details, TOLERANCES[result.precision], together, expected)
         return False
 
     def _build_model(self, device: Device) -> nn.Module:

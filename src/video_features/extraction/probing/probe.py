@@ -8,7 +8,7 @@
 A and B are generated, and run on a copy of the model that is freed before the run loads the model. A user's model is
 also tested with:
 
-    quiet, loud   the same values together as alone
+    quiet, loud   the quiet input has the same values alone as beside the loud input
     B first       with the model built again: the same values, unless it has random weights or remembers A
 
 If the model or its transform rejects generated inputs, the probe is deferred: A and B are then the first real inputs.
@@ -45,8 +45,7 @@ from ..stream import UNKNOWN_SHAPE, Stream
 from .batch_check import TOLERANCES, BatchCheck, Outputs, is_close, run_one_by_one
 from .device_check import FRAME_HEIGHT, FRAME_WIDTH
 from .generated_inputs import GeneratedInputs, preprocess_or_explain
-from .probe_result import Details, ProbeFindings, ProbeResult
-from .probe_result import Shape as Shape
+from .probe_result import Details, ProbeFindings, ProbeResult, Shape
 
 if TYPE_CHECKING:
     from torch import nn

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import logging
 import pickle
 import random
 from collections.abc import Callable, Iterator, Sequence
@@ -16,15 +15,12 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from ..._utils.logs import log_and_ignore
 from ...runtimes.base import Array, building_models, stack_inputs
 from ...runtimes.devices import Device
 from ...runtimes.gpu_allocator import configure_allocator, retry_with_spilling
 from ...runtimes.pytorch import DTYPES, allow_tf32, stack_on_device
 from ...settings.feature_settings import Precision
-from .batch_check import Comparison, copy_arrays, is_close
-
-log = logging.getLogger(__name__)
+from .batch_check import copy_arrays, is_close
 
 MAX_CHOSEN_SEED = 2**32  # unless a program sets a seed, PyTorch draws one of 53 or 64 bits
 TRANSFORM_REPEATS = 16
@@ -48,33 +44,25 @@ class ProbePasses:
         features, _ = retry_with_spilling(lambda: model(self.make_batch(*indices)))
         return np.array(features.float().numpy(force=True))  # a copy: the model may reuse its output buffer
 
-    def matches_in_batch(self, model: nn.Module, alone: Sequence[Array], agree: Comparison) -> bool:
-        """Return whether a batch of both inputs runs, and gives the features that the inputs gave alone."""
-        with log_and_ignore(Exception, log, "The model fails on a batch of two inputs"):
-            return agree(self.compute(model, 0, 1), np.concatenate(alone))
-        return False
 
-    def find_precision(self, model: nn.Module) -> Precision:
-        """Return the lowest precision in which the model computes, because of its weights, its casts or autocast."""
-        recorder = _DtypeRecorder()
-        with log_and_ignore(Exception, log, "Cannot record the model's dtypes"), recorder:
-            self.compute(model, 0)
-        dtypes = recorder.dtypes | {parameter.dtype for parameter in model.parameters()}  # TorchScript is opaque
-        if torch.bfloat16 in dtypes:
-            return "bf16"
-        return "fp16" if torch.float16 in dtypes else "fp32"
+class PrecisionRecorder(TorchFunctionMode):
+    """Finds the lowest precision in which a model computes within the block: by its weights, its casts or autocast."""
 
-
-class _DtypeRecorder(TorchFunctionMode):
-    def __init__(self) -> None:
+    def __init__(self, model: nn.Module) -> None:
         super().__init__()
-        self.dtypes: set[torch.dtype] = set()
+        self._dtypes = {parameter.dtype for parameter in model.parameters()}  # TorchScript's operators are not seen
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
         if isinstance(result, Tensor):
-            self.dtypes.add(result.dtype)
+            self._dtypes.add(result.dtype)
         return result
+
+    @property
+    def precision(self) -> Precision:
+        if torch.bfloat16 in self._dtypes:
+            return "bf16"
+        return "fp16" if torch.float16 in self._dtypes else "fp32"
 
 
 class CpuOnly(TorchFunctionMode):

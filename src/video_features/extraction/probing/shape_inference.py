@@ -16,8 +16,8 @@ from ...settings.sampling_choices import SamplingChoices
 from ..extractor import Extractor, has_local_weights
 from ..layers.selected_streams import RESERVED_KEYS
 from ..stream import UNKNOWN_SHAPE, Stream
-from .probe import BatchFactory, ModelProbe, Shape
-from .probe_result import PackedLayout, ProbeResult
+from .probe import BatchFactory, ModelProbe
+from .probe_result import PackedLayout, ProbeResult, Shape
 
 if TYPE_CHECKING:
     from torch import nn
