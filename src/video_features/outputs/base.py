@@ -25,7 +25,8 @@ class SinkResult:
 
 @dataclass(frozen=True)
 class ExistingOutput:
-    """Metadata that a sink found under an output name. Nothing has been compared or checked yet.
+    """Metadata that a sink found under an output name. The metadata has not been compared with the run's settings yet,
+    and the files have not been checked for damage.
 
     Attributes:
         location: The sidecar file or shard that holds the metadata.
@@ -57,8 +58,8 @@ class Sink(Protocol):
 
     In all methods, `name` is the video's output name: `a` for `a.mp4`, or `folder/a` with `layout=mirror`.
 
-    A sink does not decide whether a video is done: `runner.resume` does, from `find`, `find_bare_arrays` and
-    `check_name`. Instead of these three, a sink may implement the legacy method `existing`.
+    A sink does not decide whether a video is done. `runner.resume` decides that by calling `find`, `find_bare_arrays`
+    and `check_name`. A sink may implement the legacy method `existing` instead of these three methods.
     """
 
     @property
@@ -78,7 +79,8 @@ class Sink(Protocol):
         """
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
-        """Look for arrays that `write` would replace, after `find` has returned None.
+        """Look for array files that have no sidecar, and that `write` would replace. Call this method after `find` has
+        returned None.
 
         Raises:
             DamagedError: The arrays or their sidecar are damaged.
@@ -105,14 +107,16 @@ class Sink(Protocol):
         """
 
     def is_intact(self, output: SavedOutput) -> bool:
-        """Check an output that was listed below `root`, as `find` would. Returns False if it has another format.
+        """Check a saved output for damage. Return True if it is intact, and False if it is not in this sink's format.
 
         Raises:
             OutputError: The output is damaged or inaccessible.
         """
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
-        """Atomically replace the metadata of a finished output's video, and add the `counts_as` of `provenance`.
+        """Atomically replace what a finished output records about its video, for example after the video has moved.
+
+        Also save `provenance.counts_as`, which declares edited versions of a user's model to be the same model.
 
         Raises:
             OutputError: The output is damaged, or writing failed.
@@ -165,10 +169,11 @@ class NullSink:
 def write_copy(
     sink: Sink, name: str, features: Features, metadata: OutputMetadata, preview: IO[bytes] | None = None
 ) -> SinkResult:
-    """Save features that were read from another output, with other metadata. Raises OutputError."""
+    """Save a copy of another output's features under `name`, with the given metadata. Raises OutputError."""
     shapes = {key: list(shape) for key, shape in features.shapes.items()}
     record = replace(metadata, shapes=shapes).as_json()
-    # A plain dict of memory maps: given `LazyArrays`, the sink would move the files.
+    # Pass the arrays as a plain dict. Given `LazyArrays`, the sink would move the original files instead of copying
+    # them.
     copy = copy_features(features, values=dict(features.values), record=record)
     with sink.stage(name, metadata.provenance, ExtraFiles()) as staging:
         if preview is not None:

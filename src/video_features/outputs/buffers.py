@@ -86,7 +86,7 @@ class NpyFileBuffer:
         return WriteError(f"{self.path.parent}: cannot be written ({error.strerror or error})")
 
     def _write_header(self, file: IO[bytes], count: int) -> None:
-        # NumPy pads the header so that its length does not depend on the count.
+        # NumPy pads the header to a fixed length, so `finish` can overwrite it in place with the final count.
         header = {"descr": self._dtype.str, "fortran_order": False, "shape": (count, *self._shape)}
         np.lib.format.write_array_header_1_0(file, header)
 
@@ -126,7 +126,7 @@ class Staging:
         """Pass the model's next input frame to the flow preview, if there is one."""
 
     def copy_preview(self, file: IO[bytes]) -> None:
-        """Use the flow preview of another output."""
+        """Stage a copy of an existing flow preview video. This base class ignores the file."""
 
     def rows(self, key: str, dtype: type[np.generic]) -> OutputBuffer:
         """Return a buffer for the output array `key`, which may be too large for memory."""

@@ -34,7 +34,10 @@ def checksum_features(features: Features, predictions: str | None) -> str:
 
 
 def checksum_texts(texts: Sequence[str] | None) -> str | None:
-    """Return a checksum of `Features.texts`. Releases that ignore texts can still verify `checksum_features`."""
+    """Return a checksum of `Features.texts`.
+
+    The texts have a separate checksum so that older releases, which ignore texts, can still verify the arrays.
+    """
     return None if texts is None else _checksum([json.dumps(texts).encode()])
 
 

@@ -6,7 +6,8 @@ Two versions are linked if they differ only in paths, or if a run with `assume_u
     a        1f3a (before an edit)
     b        9c2e (after the edit)    1f3a
 
-The folder's log has the links, so later runs skip both outputs. Readers need no log, since they compare `counts_as`.
+The links are logged in the output folder, so later runs skip both videos. Code that only reads features does not need
+the log, because each output's `counts_as` names the version that the output is compared as.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ VERSIONS_LOG = ".video_features/code_versions"
 
 
 def get_code_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return the compared settings that stand for code: the digest, and Python files that are declared as weights."""
+    """Return the values that identify a model's code: its digest, and hashes of `.py` files declared as weights."""
     settings = {"configuration": provenance.settings.get("configuration")}
     for key, weights in provenance.weights.items():
         if weights.file.endswith(".py"):
@@ -37,7 +38,10 @@ def get_code_settings(provenance: Provenance) -> dict[str, Any]:
 
 
 def list_versions(provenance: Provenance) -> set[str]:
-    """Return the ID of a model's code. A model that holds paths has a second ID, which leaves them out."""
+    """Return the IDs of a model's code version.
+
+    If the model's attributes include file paths, there is a second ID that is computed without the paths.
+    """
     settings = get_code_settings(provenance)
     versions = {_hash_settings(settings)}
     code = provenance.code
@@ -52,12 +56,15 @@ def _hash_settings(settings: Mapping[str, Any]) -> str:
 
 
 def is_same_code(stored: Provenance, current: Provenance) -> bool:
-    """Return whether a stored output's code is the run's code, or is linked to it."""
+    """Return whether a stored output was computed by the run's code, or by a version that counts as the same code."""
     return not list_versions(stored).isdisjoint(list_versions(current) | current.linked_versions)
 
 
 def lacks_link(stored: Provenance, current: Provenance) -> bool:
-    """Return whether readers would take an output that matches a run for the output of another model."""
+    """Return whether a stored output still needs the run's `counts_as` in its metadata.
+
+    Until the metadata is updated, the output appears to come from a different model than the run's new outputs.
+    """
     if not current.counts_as:
         return False
     compared = stored.get_compared_settings()
@@ -66,7 +73,7 @@ def lacks_link(stored: Provenance, current: Provenance) -> bool:
 
 @dataclass(frozen=True)
 class VersionLink:
-    """A line of the log. The fields are its JSON keys.
+    """A log entry that declares several code versions to be the same model. The field names are its JSON keys.
 
     Attributes:
         model: The `model_label`.
@@ -82,7 +89,10 @@ class VersionLink:
 
 
 class CodeVersions:
-    """The log of one output folder. It is read on first use, which raises OutputError if it is unreadable."""
+    """Reads and appends to an output folder's log of code versions that count as the same model.
+
+    The log is read on first use. An unreadable log raises OutputError.
+    """
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -93,23 +103,25 @@ class CodeVersions:
         for line in self._storage.read_appended(VERSIONS_LOG, 0).splitlines():
             try:
                 links.append(VersionLink(**json.loads(line)))
-            except (ValueError, TypeError) as error:  # truncated by a kill
+            except (ValueError, TypeError) as error:  # a killed process left an incomplete line
                 log.debug("Ignoring a line of %s: %s", VERSIONS_LOG, error)
         return links
 
     def save(self, link: VersionLink) -> None:
         """Append a link. Raises WriteError."""
         self._storage.append(VERSIONS_LOG, f"{json.dumps(asdict(link))}\n".encode())
-        vars(self).pop("links", None)  # read again, so that jobs that start together agree on the first link
+        # Clear the cache. Another job may have appended a link first, and all jobs must see the same order.
+        vars(self).pop("links", None)
 
     def apply(self, provenance: Provenance) -> Provenance:
-        """Return the provenance with its `linked_versions` and `counts_as`, if it has any links."""
+        """Fill in `linked_versions` and `counts_as` if the log links the model's code to other versions."""
         if "configuration" not in provenance.settings:
             return provenance
         links = self._find_links(provenance)
         if not links:
             return provenance
         assumed = [link for link in links if link.is_assumed]
+        # The user's latest `assume_unchanged` decides which version all count as. Otherwise, the oldest link does.
         deciding = assumed[-1] if assumed else links[0]
         versions = frozenset(version for link in links for version in link.versions)
         return replace(provenance, linked_versions=versions, counts_as=provenance.counts_as | deciding.counts_as)

@@ -21,7 +21,7 @@ from .provenance import OutputMetadata, Provenance
 
 SHORTENED_STEM_BYTES = 150  # leaves room for a digest, a time range and the longest suffix
 DIGEST_DIGITS = 8
-BUNDLE_KEYS_BYTES = 1 << 16  # the keys of a bundle come before its values
+BUNDLE_KEYS_BYTES = 1 << 16  # a `.pt` file names its arrays within this many bytes of its start
 TIME_KEYS = ("timestamps_ms", "end_timestamps_ms")
 
 
@@ -54,7 +54,8 @@ class OutputPaths:
 
     def check_no_collision(self, storage: Storage, keys: Sequence[str] = TIME_KEYS) -> None:
         """Raise OutputError if a file would collide with a file of another video. See `get_colliding_names`."""
-        if not storage.has_fast_size:  # in object storage, only the process that has the cached listing checks
+        # Each check would cost a request to object storage. The process that has listed the folder checks instead.
+        if not storage.has_fast_size:
             return
         for stem in get_colliding_names(self.stem, keys):
             sidecar = replace(self, stem=stem).sidecar
@@ -121,7 +122,7 @@ def list_array_endings(keys: Iterable[str], feature: str, format: Format | Datas
 
 
 def is_foreign_bundle(storage: Storage, name: str) -> bool:
-    """Return whether a file is a user's own, such as the `a_clip.pt` that a script has made of `a_clip.npy`."""
+    """Return whether a `.pt` file exists that another program wrote. Our own files always include timestamps."""
     bundles = (format for format in list_array_formats() if isinstance(format, BundleFormat))
     if not any(name.endswith(format.suffix) for format in bundles):
         return False
@@ -173,7 +174,10 @@ def shorten_stem(stem: str) -> str:
 
 
 def list_qualified_names(name: str, address: str) -> list[str]:
-    """Return `a`, `day1/a`, `2024/day1/a` and a name with a digest, for a video whose name may be taken."""
+    """Return the output names to try for a video, in order of preference, in case other videos have the same name.
+
+    For the path `/2024/day1/a.mp4`, these are `a`, `day1/a`, `2024/day1/a`, and `a-` followed by a hash of the path.
+    """
     folders = [folder.lstrip(".") or "_" for folder in PureWindowsPath(address).parts[1:-1]]  # with both separators
     qualified = [posixpath.join(*folders[-depth:], name) for depth in (1, 2) if depth <= len(folders)]
     return [name, *qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
@@ -197,7 +201,11 @@ def get_colliding_names(name: str, keys: Sequence[str] = TIME_KEYS) -> list[str]
 
 @dataclass(frozen=True)
 class NameLimits:
-    """The maximum bytes in a file `name` and in a `path`, and the bytes that the path of the output `root` takes."""
+    """The length limits of a file system, in bytes.
+
+    `name` limits a file name, and `path` limits a full path. `root` is the part of `path` that the output folder uses
+    up.
+    """
 
     name: int = 255  # every common file system allows this
     path: int = sys.maxsize

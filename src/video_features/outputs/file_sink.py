@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 class FileSink:
-    """A `Sink` that uses the reference tool's layout, `{root}/{feature}/{model}/{name}_{key}.npy`. See `OutputPaths`.
+    """A `Sink` that writes `{root}/{feature}/{model}/{name}_{key}.npy`, the layout of v-iashin/video_features.
 
     Args:
         overwrite: When writing an output, also remove its arrays in other formats.
@@ -72,7 +72,7 @@ class FileSink:
         self._resolved_folders: dict[str, str] = {}
 
     def note_fresh(self, name: str, provenance: Provenance) -> None:
-        """Let the next lookup rely on the sidecar of an output that another process has just reported as written."""
+        """Note that a worker has just written this output, so that the next lookup skips the check for damage."""
         if not self._verify:
             self._fresh_sidecars.add(self.record(name, provenance))
 
@@ -128,7 +128,8 @@ class FileSink:
         metadata = _with_sizes_and_checksums(metadata, staged, paths)
         staged[paths.sidecar] = staging.write_text(metadata.as_text())
 
-        # Publish first the arrays that the reference tool never writes, so that interrupted writes are known as ours.
+        # Publish first the arrays that v-iashin/video_features never writes. If this write is interrupted, the next run
+        # can then tell the partial output from a finished output of that tool, which has no sidecar either.
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
         native = {file: staged[file] for file in native_files if file in staged}
         self.storage.publish(native | staged, self._list_replaced_files(paths, metadata, previous) - staged.keys())
@@ -140,7 +141,10 @@ class FileSink:
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
 
     def _reuse_stored_paths(self, paths: OutputPaths, previous: OutputMetadata, source: SourceMetadata) -> OutputPaths:
-        """Return the paths in the letter case of the previous output. Raises OutputError if that is another video's."""
+        """Return the paths in the letter case of the previous output.
+
+        Raises OutputError if the letter case differs and the previous output belongs to a different video.
+        """
         stored_paths = self._keep_spelling(paths, previous)
         if stored_paths != paths and not may_be_same_content(previous.source, source):
             raise OutputError(
@@ -189,7 +193,8 @@ class FileSink:
         if not isinstance(output, SidecarOutput) or output.format.suffix != self._format.suffix:
             return False
         entry, catalog = output.entry, output.folder.catalog
-        # The catalog remembers a passed check. Take the files' state first, because they may change during the check.
+        # Skip the check if the files have passed it before and are unchanged. Read their sizes and times before the
+        # check, so that a file that changes during the check is not cached as intact.
         state = None
         if entry.key and not self._verify:
             state = output.hash_array_states()
@@ -203,7 +208,7 @@ class FileSink:
         return True
 
     def find_intact(self, name: str, provenance: Provenance) -> tuple[CatalogEntry, SinkResult] | None:
-        """Return a local output that passes `is_intact`, or None. Files that the catalog knows are not opened."""
+        """Return a finished, undamaged local output, or None. Unchanged files that were checked before are not opened."""
         if not isinstance(self.root, Path):
             return None
         folder, stem = self._get_folder(name, provenance), name.rpartition("/")[2]
@@ -246,7 +251,11 @@ class FileSink:
         return LazyFeatures(load, record, features.predictions)
 
     def _keep_spelling(self, paths: OutputPaths, metadata: OutputMetadata) -> OutputPaths:
-        """Return the paths as spelled in the metadata. Where letter case is ignored, `A` opens the files of `a`."""
+        """Return the paths in the letter case with which the files were saved.
+
+        On a case-insensitive file system, looking up the video `A` also finds the files of the video `a`.
+        """
+        # The keys of `metadata.bytes` are file names, which start with the stem as it was saved.
         stem = next(iter(metadata.bytes or ()), "")[: len(paths.stem)]
         if stem == paths.stem or fold_name(stem) != fold_name(paths.stem):
             return paths
@@ -261,7 +270,10 @@ class FileSink:
         return self._resolved_folders.get(folder)
 
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
-        """Return None if the sidecar is missing or damaged. Raises OutputError if it is inaccessible or foreign."""
+        """Return the sidecar's metadata, or None if the sidecar is missing or damaged.
+
+        Raises OutputError if the file is inaccessible, or if another program wrote it and `overwrite` is not set.
+        """
         try:
             content = json.loads(self.storage.read(paths.sidecar))
             if _is_foreign_json(content) and not self._overwrite:
@@ -297,7 +309,7 @@ class FileSink:
     def _list_replaced_files(
         self, paths: OutputPaths, metadata: OutputMetadata, previous: OutputMetadata | None
     ) -> set[str]:
-        """Return the previous sidecar, and the previous files that would appear to belong to the new sidecar."""
+        """Return the files to remove when an output is rewritten, so that no stale file remains beside the new sidecar."""
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}
@@ -380,7 +392,7 @@ class FileStaging(Staging):
         return self.write_file(lambda file: file.write(text.encode()))
 
     def forget(self, renamed: Collection[Path]) -> None:
-        """Do not look for these files when closing."""
+        """Stop tracking temporary files that now have their final names, so that `close` does not try to remove them."""
         self._paths = [path for path in self._paths if path not in renamed]
 
     def close(self) -> None:

@@ -38,7 +38,7 @@ FINITE_CHECK_BLOCK_SIZE = 1 << 22  # optical flow may not fit in memory
 def check_sidecar_output(
     storage: Storage, paths: OutputPaths, metadata: OutputMetadata, format: Format, extras: ExtraFiles, *, verify: bool
 ) -> None:
-    """Check the files that the metadata lists: the arrays, the `extras`, and other extras that exist."""
+    """Check an output's arrays for damage, and also its predictions and preview if they are requested or exist."""
     is_local = isinstance(storage.root, Path)
     if is_local or verify:
         extras = _with_existing_extras(storage, paths, metadata, extras)
@@ -100,7 +100,7 @@ def _check_array_shapes(
 
 
 def check_reference_output(output: ReferenceOutput, *, verify: bool) -> None:
-    """Check arrays without metadata. An intact file that this package cannot use is not damaged."""
+    """Check array files that have no sidecar. A file that opens counts as intact, even if it does not hold features."""
     storage = output.folder.storage
     if not verify and not isinstance(storage.root, Path):
         return
@@ -136,7 +136,8 @@ def check_finite(features: Features, location: str) -> None:
     """Check that no value is NaN or infinite, as extraction never saves such values. A `VideoModel` may save NaN."""
     allows_nan = OWN_CODE_RUNTIME in features.record.get("runtime", {}).values()
     arrays = [*features.values.values(), *(features.scales or {}).values()]
-    if features.record.get("weights"):  # the reference tool saves neither weights nor all timestamps
+    # Only our own outputs record weights. In outputs of v-iashin/video_features, NaN stands for an unknown time.
+    if features.record.get("weights"):
         arrays += [features.start_seconds, features.end_seconds]
     for array in arrays:
         numbers = np.ravel(array, order="K")

@@ -1,4 +1,4 @@
-"""The fingerprints of videos whose outputs were written without one.
+"""Content hashes of the videos whose outputs were saved by older releases, which did not hash videos.
 
 They are kept in a log beside the outputs, because adding them to the metadata would rewrite every sidecar and shard.
 """
@@ -23,7 +23,7 @@ FileState = tuple[str, int | None, int | None]  # path, size and modification ti
 
 
 class LegacyFingerprints:
-    """Reads and appends to the log of one output folder. It is read on first use."""
+    """Reads and appends to an output folder's log of video hashes. The log is read on first use."""
 
     def __init__(self, storage: Storage | None) -> None:
         self._storage = storage
@@ -35,7 +35,7 @@ class LegacyFingerprints:
         return type(self), (self._storage,)  # another process reads the log again
 
     def complete(self, source: SourceMetadata) -> SourceMetadata:
-        """Return the metadata with the logged digests, if it lacks its own."""
+        """Return a video's metadata with the content hashes from the log, if the metadata has no hashes yet."""
         if source.sample_digest is not None or not source.is_local:
             return source
         digests = self._get_digests().get((source.path, source.size_bytes, source.modified_ns))
@@ -51,7 +51,7 @@ class LegacyFingerprints:
             self._unsaved.append(json.dumps([*state, sample_digest, sha256]) + "\n")
 
     def save(self) -> None:
-        """Append what was added. Raises WriteError."""
+        """Append the hashes from `add` to the log file. Raises WriteError."""
         with self._lock:
             lines, self._unsaved = self._unsaved, []
         if lines and self._storage is not None:
@@ -72,7 +72,7 @@ class LegacyFingerprints:
             except (OSError, OutputError) as error:
                 log.debug("Comparing legacy outputs without fingerprints, because their log cannot be read: %s", error)
         for line in content.splitlines():
-            with suppress(ValueError, TypeError):  # truncated by a kill
+            with suppress(ValueError, TypeError):  # a killed process left an incomplete line
                 path, size, modified, sample_digest, sha256 = json.loads(line)
                 digests[path, size, modified] = sample_digest, sha256
         return digests

@@ -1,6 +1,6 @@
-"""The corrections of single models that can be recognized from an output's metadata alone.
+"""Detects, from metadata alone, the outputs that are affected by model bugs of older releases.
 
-They belong to `runner.legacy`, but `compare` needs them too, and cannot import that layer.
+Similar checks are in `runner.legacy`. These are here because `compare` needs them, and may not import `runner`.
 """
 
 from __future__ import annotations
@@ -14,17 +14,23 @@ TENCROP_TAIL_REVISION = 4  # the first revision in which the recipe ucfcrime-i3d
 
 
 def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether revision 1 padded I3D's clips wrongly: TensorFlow pads differently if a stride leaves a remainder."""
+    """Whether revision 1 padded I3D's clips differently from TensorFlow with these settings.
+
+    That happened with the TF Hub checkpoint if the clip length was not a multiple of the temporal stride.
+    """
     is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
     return is_tfhub and settings["stack_size"] % 4 != 0
 
 
 def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any]) -> bool:
-    """Whether revisions before PWC_WARP_REVISION gave wrong flow. They aligned corners only for I3D with FFmpeg."""
+    """Whether revisions before PWC_WARP_REVISION computed wrong PWC-Net flow with these settings.
+
+    Those revisions warped with `align_corners=True` only for I3D with `preprocessing="ffmpeg"`.
+    """
     return "pwc" in stream_keys and settings.get("preprocessing") != "ffmpeg"
 
 
 def is_padded_tencrop(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether these are the settings of ucfcrime-i3d-tencrop, which lacked `tail` before TENCROP_TAIL_REVISION."""
+    """Whether the settings match the recipe ucfcrime-i3d-tencrop, which pads the last clip since TENCROP_TAIL_REVISION."""
     recipe = {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
     return feature == "i3d_resnet50" and all(settings.get(name) == value for name, value in recipe.items())

@@ -15,7 +15,8 @@ import numpy as np
 
 from ..storage.atomic_write import short_hash
 
-# Relative to the largest value. The probe runs in fp32, but a model may use half precision inside.
+# The tolerances are relative to the largest output value. They are loose because a model may use half precision
+# internally, even though its test inputs are fp32.
 SAME_HARDWARE_TOLERANCE = 1e-3
 OTHER_HARDWARE_TOLERANCE = 2e-2
 PART_HASH_LENGTH = 4  # short, because every sidecar file stores the hashes, and they only improve a message
@@ -23,15 +24,16 @@ PART_HASH_LENGTH = 4  # short, because every sidecar file stores the hashes, and
 
 @dataclass(frozen=True)
 class ModelSignature:
-    """The fields are JSON keys in saved files, except for `part_names`.
+    """A model's results for fixed test inputs. All fields except `part_names` are saved as JSON keys.
 
     Attributes:
         shapes: The shapes of the test input and of the features.
-        samples: `ProbeResult.samples`. Empty if the model or its transform is random.
+        samples: A few numbers that summarize the model's results. Empty if the model or its transform is random.
         hardware: The kind of CPU or GPU that computed the samples.
         has_integers: Whether an output has integers, such as token IDs, which rounding may change by any amount.
         constants: A digest of the tensors inside TorchScript graphs, which no state dict has.
-        part_hashes: The joined hashes of the model's tensors and attributes, each of a name and a value.
+        part_hashes: One short hash for each tensor and attribute of the model, concatenated. They let an error message
+            name what has changed.
         part_names: The names of those tensors and attributes. They are not saved.
     """
 
@@ -45,10 +47,14 @@ class ModelSignature:
 
     @property
     def cache_key(self) -> str:
-        """The key of the converted model's cache. It allows no tolerance, because converting again only costs time."""
+        """The key under which the model is cached after conversion to another runtime.
+
+        Even a rounding difference changes the key. That is safe, because it only causes another conversion.
+        """
         return short_hash(json.dumps([self.shapes, self.samples, self.constants]), 16)
 
     def agrees_with(self, other: ModelSignature) -> bool:
+        """Return whether two models computed the same results for the test inputs, up to rounding."""
         if self.shapes != other.shapes or self.constants != other.constants:
             return False
         if np.shape(self.samples) != np.shape(other.samples):
@@ -65,12 +71,12 @@ class ModelSignature:
 
 
 def hash_parts(digests: Mapping[str, str]) -> str:
-    """Return `ModelSignature.part_hashes` for the digests of a model's parts, by name."""
+    """Return one short hash for each part of a model, such as a tensor or an attribute, concatenated into a string."""
     return "".join(short_hash(name + digest, PART_HASH_LENGTH) for name, digest in digests.items())
 
 
 def list_changed_parts(names: Sequence[str], hashes: str, stored_hashes: str) -> list[str]:
-    """Return the names of the parts that a stored model lacks, or has with other values. See `hash_parts`."""
+    """Return the names of the model's parts that are new or changed since `stored_hashes` was saved."""
     known = set(_split_hashes(stored_hashes))
     if not known:
         return []

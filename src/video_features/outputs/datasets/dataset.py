@@ -41,7 +41,8 @@ UNPACKED_FOLDER = "unpacked"
 
 SHARD_NAME_PATTERN = re.compile(r".+-(\d{5,})-[0-9a-f]{8}\.\w+")  # clip-00000-1f3a9c2e.parquet
 DAMAGED_SUFFIX = ".damaged"  # appended to the name of a damaged shard, which is then ignored
-MAX_OPEN_SHARDS = 4  # opening a shard parses its index again, and the hits of a search alternate between shards
+# Several shards stay open, because search hits alternate between shards, and reopening a shard parses its index.
+MAX_OPEN_SHARDS = 4
 # What parsers raise on corrupt content. The last two come from NumPy's `.npy` header parser.
 CORRUPTION_ERRORS = (
     ValueError,
@@ -58,7 +59,7 @@ CORRUPTION_ERRORS = (
 
 
 class ShardVideo:
-    """A video in a shard or in an unpacked file. Its `ShardEntry` is restored from the catalog on first use."""
+    """A video in a shard, or in its own file before packing. Its full metadata, `entry`, is parsed on first use."""
 
     def __init__(self, file: str, listed: CatalogEntry) -> None:
         self.file = file
@@ -90,7 +91,7 @@ class ShardVideo:
 
 @dataclass(frozen=True)
 class ListedShard:
-    """A `ShardIndex` in compact form."""
+    """The index of a shard, with each video as a compact `CatalogEntry`. `ShardIndex` describes the fields."""
 
     entries: list[CatalogEntry]
     replaces: Sequence[str]
@@ -182,7 +183,7 @@ class ShardedDataset:
             return self.load_by_name(video.entry.name, video.entry.metadata, verify=verify)
 
     def load_by_name(self, name: str, metadata: OutputMetadata, *, verify: bool = False) -> Features:
-        """Read a video wherever it is now. Raises OutputError if the saved output no longer matches `metadata`."""
+        """Read a video from the file that now holds it. Raises OutputError if the output no longer matches `metadata`."""
         for _ in range(2):  # retry once, because the video may have been packed since the last listing
             video = self.find(name, metadata.provenance.feature)
             if video is not None and video.entry.has_values_of(metadata):
@@ -237,12 +238,14 @@ class ShardFiles:
         self._prefix = f"{folder}/" if folder else ""
         self._folder = folder
         self._format = format
-        self._folder_version: int | None = -1  # when `find` last refreshed; no storage reports -1
+        # The folder's version at the last refresh. No storage reports -1, so the first `find` always refreshes.
+        self._folder_version: int | None = -1
         self._indexes: dict[str, ListedShard] = {}  # sorted by shard number
         self._videos: dict[str, tuple[str, CatalogEntry]] = {}  # by name, with their shard
         self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
-        # Shards stay open between reads, and the public readers have no `close`. `__del__` would not do: in a reference
-        # cycle or at exit, the files may be finalized first, with a ResourceWarning.
+        # Shards stay open between reads, and the public API has no `close`, so close them when this object is
+        # collected. `__del__` could run too late: Python may finalize the open files first, which emits a
+        # ResourceWarning.
         weakref.finalize(self, _close_readers, self._readers)
         self._read_lock = threading.Lock()
         self.lookup_lock = threading.Lock()
@@ -303,7 +306,9 @@ class ShardFiles:
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
         key = folder.get_catalog_key(basename(file), is_immutable=True)
-        if key:  # a newer release may share the catalog, and list shards that this release cannot read
+        # Include the index version in the key. A newer release may use the same catalog, and may have cached shards
+        # there that this release cannot read.
+        if key:
             key = make_key(f"{key} {shard_index.SHARD_INDEX_VERSION}")
         header = self._catalog.shards.get(key)
         if header is not None:
@@ -394,7 +399,10 @@ class ShardFiles:
 
     @classmethod
     def _close_in_all_instances(cls, file: str) -> None:
-        """Close a shard everywhere, because Windows cannot remove or rename an open file. Shard names are unique."""
+        """Close a shard in every `ShardFiles` of this process, because Windows cannot remove or rename an open file.
+
+        Comparing base names is enough, because each shard's name has a random part.
+        """
         for reference in cls._instances.valuerefs():  # a copy, since other threads may add instances
             shards = reference()
             if shards is not None and basename(file) in map(basename, list(shards._readers)):
@@ -429,7 +437,7 @@ def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReade
 
 
 def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> ShardIndex:
-    """Raises FileNotFoundError, DamagedError, or OutputError if the file is inaccessible."""
+    """Read the list of a shard's videos. Raises FileNotFoundError, DamagedError, or OutputError if access fails."""
     location = display_location(storage.location(file))
     try:
         with closing(open_shard(storage, file, format)) as reader:

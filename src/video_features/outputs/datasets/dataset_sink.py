@@ -84,33 +84,35 @@ class DatasetSink:
             )
         shards = self.get_dataset(provenance).shards
         shards.refresh()
-        first = next(shards.iter_videos(), None)
-        if first is None:
+        saved_video = next(shards.iter_videos(), None)
+        if saved_video is None:
             return
         folder = display_location(self.storage.location(self.get_folder(provenance)))
         dtype = provenance.settings.get("dtype") or "float32"
-        if dtype != first.entry.dtype:
+        if dtype != saved_video.entry.dtype:
             raise SettingsError(
                 Message(
                     "{dtype}: the features in {} are {}, and other tools read its files as one table",
                     folder,
-                    first.entry.dtype,
+                    saved_video.entry.dtype,
                     dtype=dtype,
                 ),
                 hints=["choose another output folder"],
             )
         if self.format.commit is None:  # without a manifest, shards need not share a schema
             return
-        if first.entry.fits_any_schema or first.entry.metadata.is_from_video_model:  # `write` checks each video
+        if (
+            saved_video.entry.fits_any_schema or saved_video.entry.metadata.is_from_video_model
+        ):  # `write` checks each video
             return
-        saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
+        saved_shapes = [tuple(shape[1:]) for shape in saved_video.entry.metadata.shapes.values()]
         sequence_shapes = [_flatten_grid(shape, provenance) for shape in shapes if shape is not None]
         if shapes and saved_shapes not in (list(shapes), sequence_shapes):
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, but {folder} has "
                 f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
             )
-        if has_texts not in (None, first.entry.has_texts):
+        if has_texts not in (None, saved_video.entry.has_texts):
             raise SettingsError(
                 f"the features in {folder} have {'no' if has_texts else 'a'} text column, unlike the new ones, and "
                 f"{self.format.name} needs the same columns; choose another output folder"
@@ -144,7 +146,7 @@ class DatasetSink:
         return None  # a dataset file always includes its metadata
 
     def check_name(self, name: str, provenance: Provenance, extras: ExtraFiles) -> None:
-        """Do nothing: names cannot collide, and `find` has checked the length before it opened a file."""
+        """Do nothing. In a dataset, file names cannot collide, and `find` has already checked the name's length."""
 
     def record(self, name: str, provenance: Provenance) -> str:
         return self.get_dataset(provenance).get_unpacked_path(name, provenance.feature)
@@ -154,7 +156,9 @@ class DatasetSink:
         return FileStaging(partial(self.storage.temporary_path, self.record(name, provenance)), stream_to_files=True)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
-        is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
+        # Arrays that were streamed to temporary files are deleted with the staging area. The result must then read them
+        # from the dataset instead.
+        is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)
         if self.format.has_schema:
             features = self._match_token_sequences(features)
         metadata = OutputMetadata.from_json(features.record)
@@ -172,17 +176,20 @@ class DatasetSink:
         return result if is_staged else replace(result, features=features)
 
     def _match_token_sequences(self, features: Features) -> Features:
-        """Flatten grids of tokens if the table has them as sequences, as older releases may have saved them."""
+        """Reshape token grids (N, H, W, D) to (N, H × W, D) if the dataset's existing videos have that shape.
+
+        Older releases saved tokens as flat sequences, and all videos in a table must have the same shape.
+        """
         if features.record["settings"].get("pool") != "tokens":
             return features
         provenance = Provenance.from_json(features.record)
-        first = self._find_first_entry(provenance)
-        if first is None:
+        saved_entry = self._find_first_entry(provenance)
+        if saved_entry is None:
             return features
         values = dict(features.values)
         for key, shape in features.shapes.items():
             sequence_shape = _flatten_grid(shape[1:], provenance)
-            if list(sequence_shape) == first.metadata.shapes.get(key, [])[1:]:
+            if list(sequence_shape) == saved_entry.metadata.shapes.get(key, [])[1:]:
                 values[key] = values[key].reshape(len(features), *sequence_shape)
         if all(values[key].shape == shape for key, shape in features.shapes.items()):
             return features
@@ -235,7 +242,8 @@ class DatasetSink:
         def decides_schema(entry: ShardEntry) -> bool:
             if entry.fits_any_schema:
                 return False
-            # Without a manifest, `overwrite` can change the schema.
+            # Lance, which has a manifest, needs one schema for all videos. In Parquet, only videos with the same
+            # settings must agree, because `overwrite` may be replacing the other videos.
             return self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint
 
         dataset = self.get_dataset(provenance)
@@ -253,7 +261,10 @@ class DatasetSink:
         return True
 
     def find_intact(self, name: str, provenance: Provenance) -> tuple[CatalogEntry, SinkResult] | None:
-        """Return an output without predictions, or None. Its metadata is not restored from the catalog yet."""
+        """Look up a finished output without parsing its full metadata.
+
+        Returns None if the output is missing, is unreadable or has predictions. The caller must then use `find`.
+        """
         dataset = self.get_dataset(provenance)
         try:
             video = dataset.find(name, provenance.feature)
@@ -265,7 +276,10 @@ class DatasetSink:
         return video.listed, SinkResult(features, (self.storage.location(self.get_folder(provenance)),))
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
-        """Write the video again, because other tools read its path from the rows. Packing drops the old version."""
+        """Save the video's features again with new source metadata. The old copy is dropped during packing.
+
+        Updating only the index is not enough, because other tools read the video's path from the table's rows.
+        """
         dataset = self.get_dataset(provenance)
         video = dataset.find(name, provenance.feature)
         if video is None:
@@ -286,7 +300,10 @@ class DatasetSink:
             return self._to_lazy_result(video)
 
     def _to_lazy_result(self, video: ShardVideo) -> SinkResult:
-        """The result names the dataset's folder, since the video's file changes when it is packed."""
+        """Return features that load on first access.
+
+        The result lists the dataset's folder instead of a file, because packing moves the video to another file.
+        """
         metadata = video.entry.metadata
         load = partial(self.get_dataset(metadata.provenance).load, video)
         features = LazyFeatures(load, metadata.as_json(), video.entry.parsed_predictions)

@@ -48,7 +48,9 @@ class _UnpackedVideo:
 
     @property
     def shard_fraction(self) -> float:
-        """The fraction of a shard's capacity that the video takes, for arrays or for predictions."""
+        """The fraction of a shard that the video fills. Arrays and predictions have separate limits; the larger
+        fraction counts.
+        """
         predictions = self.video.entry.predictions or ""
         return max(self.stat.size_bytes / MAX_SHARD_BYTES, len(predictions) / MAX_SHARD_PREDICTIONS_BYTES)
 
@@ -130,7 +132,7 @@ class Packer:
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
         """Yield the unpacked videos, then remove the files of videos that an interrupted call already packed.
 
-        Videos that fit any schema come last, so that they can join the shard of another video.
+        Videos without time steps fit any schema. They come last, so that they can join the shard of another video.
         """
         stats = self._dataset.list_unpacked()
         packed_ids = {video.listed.id for video in self._shards.iter_videos()}
@@ -151,26 +153,27 @@ class Packer:
         self._remove_unpacked({file: stat for file, stat in stats.items() if file in already_packed})
 
     def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
-        """Remove the files of packed videos, unless a process has rewritten them since `stats`, or is about to."""
+        """Remove the single-video files that were packed, except files that another process has rewritten or claimed."""
         self._schemas = {key: schema for key, schema in self._schemas.items() if key[0] not in stats}
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
         """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too."""
         groups: dict[str, list[_UnpackedVideo]] = {}
-        fill: dict[str, float] = {}  # the fraction of a shard that each group takes
+        filled_fraction: dict[str, float] = {}  # the fraction of a shard that each group takes
         schema = ""
         for item in self._iter_unpacked():
+            # A video that fits any schema joins the group of the previous video.
             if self._dataset.format.has_schema and not item.video.entry.fits_any_schema:
                 schema = item.video.entry.schema
-            if fill.get(schema, 0) and fill[schema] + item.shard_fraction > 1:
+            if filled_fraction.get(schema, 0) and filled_fraction[schema] + item.shard_fraction > 1:
                 yield groups.pop(schema)
-                fill[schema] = 0
+                filled_fraction[schema] = 0
             groups.setdefault(schema, []).append(item)
-            fill[schema] = fill.get(schema, 0) + item.shard_fraction
+            filled_fraction[schema] = filled_fraction.get(schema, 0) + item.shard_fraction
             if len(groups[schema]) == MAX_SHARD_VIDEOS:
                 yield groups.pop(schema)
-                fill[schema] = 0
+                filled_fraction[schema] = 0
         if everything:
             yield from groups.values()
 
@@ -178,9 +181,10 @@ class Packer:
         return self._dataset.format.has_schema and any(video.entry.metadata.is_from_own_model for video in videos)
 
     def _unify_table(self, new_videos: Sequence[ShardVideo]) -> TableSchema | None:
-        """Return the common schema of new videos and the shards that they join, and rewrite the shards that differ.
+        """Choose column types that hold both the new videos and the existing shards, and rewrite shards to match.
 
-        The caller commits the rewritten shards. Returns None if the format or the model needs no promotion.
+        Returns the common schema, or None if there is nothing to unify: only a user's model may vary its types, and
+        only table formats need them to agree. The caller adds the rewritten shards to the manifest.
         """
         shard_videos = self._pick_video_per_shard(new_videos)
         if not self._may_vary_in_type(new_videos or shard_videos):
@@ -197,9 +201,10 @@ class Packer:
         return schema
 
     def _pick_video_per_shard(self, new_videos: Sequence[ShardVideo]) -> list[ShardVideo]:
-        """Return one video of each shard, with time steps if possible, to stand for the shard's schema.
+        """Return one video per shard, from which to read the shard's schema. Videos with time steps are preferred.
 
-        Shards that the new videos supersede are left out, unless a manifest has to list them beside the new shard.
+        A shard is left out if `new_videos` replace all of its videos. Lance is the exception, because its manifest
+        briefly lists the old and the new shard together.
         """
         superseded = set() if self._dataset.format.commit else {video.listed.name for video in new_videos}
         videos = []
@@ -210,7 +215,9 @@ class Packer:
         return videos
 
     def _find_common_schema(self, videos: Sequence[ShardVideo]) -> TableSchema:
-        """Promote the types of these videos' files. Only the files whose types change are read in full."""
+        """Return column types that hold all values in these videos' files. Only files that need a cast are read in
+        full.
+        """
         schemas = list(self._storage.map(self._read_schema, videos))
         common = TableSchema.promote(schemas)
         for video, schema in zip(videos, schemas, strict=True):
@@ -230,7 +237,10 @@ class Packer:
             self._shards.refresh()
 
     def _list_latest_videos(self, file: str) -> list[ShardVideo]:
-        """Return the videos of a shard that no later shard supersedes, except damaged videos that were recomputed."""
+        """Return the videos of a shard that have no newer version in another shard.
+
+        A video is also left out if it is damaged and a recomputed version is waiting to be packed.
+        """
         unpacked = self._dataset.list_unpacked()
         videos = []
         for video in self._shards.iter_videos():
@@ -250,7 +260,10 @@ class Packer:
         return self._schemas[key]
 
     def _cast_entry(self, video: ShardVideo, schema: TableSchema | None) -> ShardEntry:
-        """Return a video's entry for a shard with this schema. A new checksum must not hide earlier damage."""
+        """Return a video's index entry with the shapes and checksums that it has after a cast to `schema`.
+
+        The old checksum is verified first. Otherwise, damaged data would get a valid new checksum.
+        """
         if schema is None:
             return video.entry
         has_same_order = list(video.entry.metadata.shapes) == list(schema.columns)
@@ -292,9 +305,9 @@ class Packer:
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
         if without and not files:  # a manifest cannot be empty, so delete the manifest along with the last shard
             root = posixpath.dirname(posixpath.dirname(without))
-            data = f"{posixpath.dirname(without)}/"
+            data_prefix = f"{posixpath.dirname(without)}/"
             stats = self._storage.stat_files(root)
-            self._storage.remove(name for name in stats if not name.startswith((data, f"{root}/.")))
+            self._storage.remove(name for name in stats if not name.startswith((data_prefix, f"{root}/.")))
         elif files:
             try:
                 self._dataset.format.commit([file if isinstance(file, str) else file.as_posix() for file in files])
@@ -326,7 +339,11 @@ class Packer:
     def _find_stale_shards(
         self, outdated: Collection[str] = (), dropped: Collection[str] = ()
     ) -> dict[str, list[ShardVideo]]:
-        """Return `{shard: videos to keep}` for shards that are `outdated` or hold superseded or `dropped` videos."""
+        """Return `{shard: videos to keep}` for the shards that must be rewritten.
+
+        A shard must be rewritten if it is in `outdated`, if it holds a video that is named in `dropped`, or if one of
+        its videos has a newer version in another shard.
+        """
         indexes = self._shards.get_current()
         latest: dict[str, list[ShardVideo]] = {file: [] for file in indexes}
         for video in self._shards.iter_videos():
@@ -374,7 +391,10 @@ def _reporting_removal(video: ShardVideo) -> Iterator[None]:
 
 
 class BackgroundPacker:
-    """Starts a `Packer` whenever a shard's worth of videos is done. `claim_seconds` is the lease of the folder lock."""
+    """Packs finished videos in a background thread whenever there are enough to fill a shard.
+
+    Packing locks the folder. The lock expires after `claim_seconds` unless it is renewed.
+    """
 
     def __init__(self, sink: DatasetSink, provenance: Iterable[Provenance], claim_seconds: float) -> None:
         self._storage = sink.storage
@@ -407,7 +427,8 @@ class BackgroundPacker:
     def close(self) -> None:
         """Stop packing, and wait until the folder is unlocked. The next run packs what remains."""
         self._closed.set()
-        # The garbage collector may close an abandoned run, in any thread or when Python exits.
+        # The garbage collector may call this method from the packing thread itself, or while Python exits. Joining the
+        # thread would then fail or hang.
         if self._thread is not None and self._thread is not threading.current_thread() and not sys.is_finalizing():
             self._thread.join()
 
@@ -417,7 +438,11 @@ class BackgroundPacker:
             self._pack(everything=False)
 
     def _pack(self, *, everything: bool) -> None:
-        """Pack each dataset. Only the final call, with `everything`, fails the run: it retries the earlier calls."""
+        """Pack each dataset.
+
+        Errors in the background only log a warning, because the final call, with `everything=True`, tries again. An
+        error in the final call fails the run.
+        """
         failure = None
         for folder, packer in self._packers.items():
             try:
@@ -446,5 +471,5 @@ class BackgroundPacker:
 def create_background_packer(
     sink: Sink, provenance: Iterable[Provenance], claim_seconds: float
 ) -> BackgroundPacker | None:
-    """Return None if the sink does not write shards."""
+    """Return a packer for the sink's datasets, or None if the sink does not write shards."""
     return BackgroundPacker(sink, provenance, claim_seconds) if isinstance(sink, DatasetSink) else None

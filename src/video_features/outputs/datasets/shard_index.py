@@ -35,7 +35,8 @@ class ShardEntry:
 
     Attributes:
         name: The output name, `a` or `folder/a`.
-        id: Generated whenever the features are written and kept by packing, so it identifies copies.
+        id: A random ID that is new each time the features are saved. Packing keeps the ID, so two entries with the same
+            ID are copies.
         predictions: The result of `dump_predictions`, if there are predictions.
         checksum: The result of `checksum_features`. None in legacy shards.
         texts_checksum: The result of `checksum_texts`. None if the features have no texts.
@@ -70,7 +71,7 @@ class ShardEntry:
 
     @property
     def fits_any_schema(self) -> bool:
-        """Whether the video has no time steps, so that its shapes and types say nothing about the model."""
+        """Whether a user's model returned no time steps. The empty arrays can then take any table's shapes and types."""
         return self.metadata.is_from_own_model and not self.metadata.num_steps
 
     @property
@@ -83,7 +84,10 @@ class ShardEntry:
         return None if self.predictions is None else load_predictions(self.predictions)
 
     def has_values_of(self, metadata: OutputMetadata) -> bool:
-        """Like `describes_same_values`, but packing may have given a video without time steps its table's shapes."""
+        """Return whether this entry holds the features that `metadata` describes.
+
+        Shapes are ignored for a video without time steps, because packing reshapes its empty arrays to fit the table.
+        """
         if self.fits_any_schema and not metadata.num_steps:
             metadata = replace(metadata, shapes=self.metadata.shapes)
         return metadata.describes_same_values(self.metadata)

@@ -37,14 +37,14 @@ class Column:
 
 @dataclass(frozen=True)
 class TableSchema:
-    """The columns of a shard that depend on the model, by the key of their array."""
+    """The types of a shard's feature columns, by array key. Columns that every model has, such as times, are omitted."""
 
     columns: Mapping[str, Column]
     has_texts: bool
 
     @classmethod
     def from_arrays(cls, entry: ShardEntry, arrays: Mapping[str, Array]) -> TableSchema:
-        """Describe the result of `ShardReader.read_video`, which may have no rows."""
+        """Return the schema of arrays that were read from a shard. The arrays may be empty."""
         columns = {}
         for key in entry.metadata.shapes:
             array = arrays[key if key in arrays else "values"]
@@ -54,7 +54,7 @@ class TableSchema:
 
     @classmethod
     def promote(cls, schemas: Sequence[TableSchema]) -> TableSchema:
-        """Return the common schema of schemas that differ only in their types, in the column order of the first."""
+        """Merge schemas that differ only in dtypes, by promoting each column. The first schema sets the column order."""
         columns = {}
         for key, first in schemas[0].columns.items():
             variants = {schema.columns[key] for schema in schemas}
@@ -63,7 +63,10 @@ class TableSchema:
         return cls(columns, schemas[0].has_texts)
 
     def widen_to_hold(self, videos: Iterable[Features]) -> TableSchema:
-        """Use float64 for the columns that would round an integer. Raises OutputError if float64 would, too."""
+        """Return the schema with float64 for each column whose dtype would round an integer in `videos`.
+
+        Raises OutputError if even float64 cannot hold the integer exactly.
+        """
         columns = dict(self.columns)
         for features in videos:
             for key, array in features.values.items():
@@ -97,7 +100,7 @@ class TableSchema:
 
 
 def _promote_dtypes(dtypes: set[np.dtype[Any]]) -> np.dtype[Any]:
-    """Unlike NumPy, keep the width of the floats, which the setting `dtype` has chosen."""
+    """Return a common dtype. int64 and float32 give float32, unlike in NumPy, because the user chose the float type."""
     if len(dtypes) == 1:
         return next(iter(dtypes))
     floats = [dtype for dtype in dtypes if dtype.kind == "f"]

@@ -83,14 +83,13 @@ def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
 
 
 def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
+    """Return the text of README.md: YAML front matter, a description of the features, and code that loads them."""
     loading = LOADING_EXAMPLE
     metadata: dict[str, Any] = {"tags": ["video_features"]}
     tables = _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}")
     if tables:
-        first = json.dumps(next(iter(tables)), ensure_ascii=False)
-        loading = (
-            f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {first})\n```\n\n```python\n{loading}'
-        )
+        quoted_config_name = json.dumps(next(iter(tables)), ensure_ascii=False)
+        loading = f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {quoted_config_name})\n```\n\n```python\n{loading}'
         metadata["configs"] = [  # `data_files` are glob patterns
             {"config_name": title, "data_files": [glob.escape(file) for file in files]}
             for title, files in tables.items()
@@ -112,6 +111,7 @@ def merge_cards(card: str, new: str) -> str:
     new_metadata, new_text = _split_front_matter(new)
     tags = _ensure_list(metadata.get("tags"))
     metadata["tags"] = tags + [tag for tag in new_metadata["tags"] if tag not in tags]
+    # The generated card has one heading per model. Config names are derived from these headings.
     titles = re.findall("^### (.*)", INVALID_CONFIG_CHARS.sub("_", new_text), re.M)
     configs = _ensure_list(metadata.get("configs"))
     metadata["configs"] = _merge_configs(configs, new_metadata.get("configs", []), titles)
@@ -212,11 +212,13 @@ def _replace_description(text: str, new: str) -> str:
 
 
 def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles: list[str]) -> list[Any]:
-    """Combine existing and generated configs, dropping the configs that a previous push wrote for the same titles.
+    """Merge the newly generated `configs` of a dataset card into the existing configs.
 
-    Other configs of previous pushes get valid names, since one invalid name keeps the entire dataset from loading.
+    Handwritten configs are kept. Configs from an earlier push are replaced if they belong to a model in `titles`.
+    Otherwise, only their names are sanitized, because one invalid name keeps the entire dataset from loading.
     """
     new = {config["config_name"]: config for config in generated}
+    # Matches a title with or without the numbers that make config names unique, such as "clip 2".
     replaced = re.compile(f"({'|'.join(map(re.escape, titles))})( [0-9]+)*")
     configs = []
     for config in existing:
@@ -253,7 +255,10 @@ def _dump_front_matter(value: Any) -> str:
 
 
 class _VerbatimScalar(str):
-    """A scalar that keeps its YAML node, so that it is written back as is. Parsed, the language `no` would be False."""
+    """A string that keeps its YAML node, so that it is written back unchanged.
+
+    Normal YAML parsing would turn the language code `no` (Norwegian) into `false`.
+    """
 
     node: yaml.ScalarNode
 
@@ -269,5 +274,5 @@ class _VerbatimLoader(yaml.SafeLoader):  # without constructors, every scalar st
         return value
 
 
-# A copy, because a node that is written twice becomes a YAML alias.
+# Write a copy of the node, because PyYAML turns a node that appears twice into an alias.
 yaml.SafeDumper.add_representer(_VerbatimScalar, lambda _, value: copy(value.node))

@@ -18,7 +18,7 @@ from ...storage.paths.locations import absolute_path
 log = logging.getLogger(__name__)
 
 CARD_NAME = "README.md"
-FILES_PER_COMMIT = 100  # as the Hub recommends: it checks each file, and times out after a minute
+FILES_PER_COMMIT = 100  # the Hub's recommendation, because larger commits may hit its one-minute timeout
 UPLOAD_RETRY_DELAYS_SECONDS = (5, 15, 60, 300, 600, 1200, 1800)  # outlasts the Hub's hourly commit limit
 FILES_MESSAGE = "Upload features of videos"
 CARD_MESSAGE = "Describe the features of videos"

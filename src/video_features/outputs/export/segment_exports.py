@@ -125,15 +125,18 @@ def _nothing_to_export_error(format: str, per: str | None, features: list[str]) 
 
 
 def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> bool:
-    """Recognize a timeline by its title, and a table by its columns and the path of one of the exported videos."""
+    """Return whether an existing file is from an earlier export, so that it is safe to replace.
+
+    A timeline must have our title. A table must have our columns, and be empty or start with a video in `sources`.
+    """
     stem, _, format = name.rpartition(".")
     if format in TIMELINE_TITLES:
         return TIMELINE_TITLES[format] in storage.read(name, TITLE_BYTES)
     columns = next(unit.columns for unit in UNITS.values() if unit.name == stem)
-    first = peek_table(storage, name)
-    if not first:
+    first_row = peek_table(storage, name)
+    if not first_row:
         return storage.read(name, TITLE_BYTES) == render_segments([], format, columns)
-    return list(first) == [*SEGMENT_COLUMNS, *columns] and first["path"] in (None, *sources)
+    return list(first_row) == [*SEGMENT_COLUMNS, *columns] and first_row["path"] in (None, *sources)
 
 
 def _choose_units(format: str, per: str | None) -> list[_Unit]:
@@ -154,6 +157,7 @@ def _choose_units(format: str, per: str | None) -> list[_Unit]:
 
 
 def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
+    """Raise SettingsError if a video has two transcripts that were extracted with different settings."""
     first: dict[object, SavedOutput] = {}
     for output in outputs:
         if output.feature != SPEECH:
@@ -206,7 +210,10 @@ def _group_by(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], K
 def _load_rows(
     outputs: Iterable[SavedOutput], unit: _Unit, errors: dict[SavedOutput, VideoFeaturesError]
 ) -> list[SegmentRow]:
-    """Return each row once, as a video may have two formats or layouts. Unreadable outputs go into `errors`."""
+    """Return the rows of the outputs, and add the error of each unreadable output to `errors`.
+
+    Duplicate rows are dropped. They occur if a video was saved in two formats or layouts.
+    """
     rows: list[SegmentRow] = []
     for output in outputs:
         try:
@@ -229,7 +236,7 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
 
 
 def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
-    """Subtitles go next to the videos, where a file of that name may be someone's own work."""
+    """Write a subtitle file. A different existing file may be handwritten, so replacing it requires `overwrite`."""
     location = storage.location(name)
     guard.check(location)
     if not overwrite and storage.size(name) is not None and storage.read(name) != content:

@@ -218,7 +218,10 @@ def find_format(on_extraction: str) -> Format | DatasetFormat:
 
 
 def list_array_formats() -> list[Format]:
-    """Return all importable formats with files per video. A plug-in wins over a bundle format with the same suffix."""
+    """Return all importable formats that write separate files for each video.
+
+    If a plug-in writes one `.pt` file per array, the built-in `.pt` format, with one file per video, is left out.
+    """
     formats = []
     for module, name in _get_readable_formats().items():
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:
@@ -257,7 +260,10 @@ def _import_format(module: str, name: str) -> Format | DatasetFormat:
 
 
 def _reduce_format(format: Format | DatasetFormat) -> tuple[Callable[[str, str], Any], tuple[str, str]]:
-    """Pickle a format by its module: lazy features are sent between processes, and a format may hold lambdas."""
+    """Pickle a format as a reference to its module.
+
+    Lazy features carry their format to other processes, and a format may hold lambdas, which cannot be pickled.
+    """
     names = _get_readable_formats()
     module = next(module for module in names if getattr(sys.modules.get(module), "FORMAT", None) is format)
     return _import_format, (module, names[module])

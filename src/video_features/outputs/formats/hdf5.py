@@ -32,7 +32,8 @@ on_fork(before=_REMOTE_READ_LOCK.acquire, in_parent=_REMOTE_READ_LOCK.release, i
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
-    # v108 is smaller and faster than the default layout. A new file needs no lock, and some file systems have none.
+    # The HDF5 1.8 layout ("v108") is smaller and faster than the default. Locking is off, because no other process
+    # knows the new file, and some file systems do not support locks.
     with h5py.File(path, "w-", libver=("v108", "v108"), locking=False) as file:
         file.attrs["creator"] = "video_features"
         file[INDEX_DATASET] = np.frombuffer(index.encode(), np.uint8)

@@ -1,7 +1,7 @@
 """Lance datasets, for vector search and random access. `_arrow.py` lists the columns.
 
 A dataset is a folder that `lance.dataset("clip.lance")` opens. Its subfolder `data` holds the shards, each of which is
-self-contained. Next to it is Lance's manifest, which `commit` updates.
+self-contained. Lance's manifest lists the shards that belong to the dataset, and `commit` updates that list.
 """
 
 from __future__ import annotations
@@ -92,7 +92,11 @@ def commit(files: Sequence[str]) -> None:
 
 
 class LanceReader(ShardReader):
-    """Reads the index without Lance, whose errors do not distinguish a damaged file from unreachable storage."""
+    """Reads a Lance shard.
+
+    Our index of videos is read directly from the file's bytes, because the errors of the Lance library do not
+    distinguish a damaged file from unreachable storage.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -103,6 +107,7 @@ class LanceReader(ShardReader):
         if not footer.endswith(b"LANC"):
             raise ValueError("the end of the file is missing")
         buffer_table_offset, _ = FOOTER.unpack(footer)
+        # The index is the second buffer, so skip the first entry of the buffer table.
         file.seek(min(buffer_table_offset + BUFFER.size, size))
         position, length = BUFFER.unpack(file.read(BUFFER.size))
         if position + length > size:

@@ -75,7 +75,8 @@ class ParquetReader(ShardReader):
             return table_to_arrays(make_empty_table(self._parquet.schema_arrow), name)
         group = int(np.searchsorted(self._group_starts, start, side="right")) - 1
         if self._cached_group is None or self._cached_group[0] != group:
-            self._cached_group = group, self._parquet.read_row_group(group, use_threads=False)  # one column dominates
+            # Threads decode columns in parallel, which does not help: nearly all data is in one column.
+            self._cached_group = group, self._parquet.read_row_group(group, use_threads=False)
         table = self._cached_group[1].slice(start - self._group_starts[group], count)
         return table_to_arrays(table, name)
 

@@ -55,7 +55,10 @@ def dump(array: npt.NDArray[Any], file: IO[bytes]) -> None:
 
 
 class _SkippingReader:
-    """Seeks past large reads, and returns a zero-filled view of that length that takes no memory."""
+    """A file wrapper that lets `pickletools` parse a pickle without reading the array's data.
+
+    A large read only seeks forward, and returns a view of zeros that takes no memory.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file

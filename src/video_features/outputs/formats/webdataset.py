@@ -1,7 +1,7 @@
 """WebDataset shards: tar files that training code streams from start to end.
 
 Each video is a `KEY.json` and a `KEY.npy`. A model with several outputs has one file for each, such as `KEY.rgb.npy`.
-Texts are a list in `KEY.texts.json`, since released readers take every list in `KEY.json` for numbers.
+Texts have a separate file, `KEY.texts.json`, because older releases parse every list in `KEY.json` as numbers.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ._base import DatasetFormat, ShardReader, VideoArrays
 
 INDEX_MEMBER, END_MEMBER = "__index__", "__end__"  # WebDataset readers skip such names
 HIDDEN_PREFIX = re.compile("(^|/)_(?=_)")  # some readers skip every name that starts with `__`
-TAIL_BYTES = 2 * tarfile.RECORDSIZE  # an empty last member starts within this distance of the end
+TAIL_BYTES = 2 * tarfile.RECORDSIZE  # END_MEMBER lies within this many bytes of the end of a complete file
 NON_SCALE_ARRAYS = ("start_seconds", "end_seconds", "padded_frames")  # the JSON's other lists are scales
 
 
@@ -89,9 +89,11 @@ class WebDatasetReader(ShardReader):
         sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
         values: dict[str, npt.NDArray[Any]] = {}
         for member in self._arrays[key]:
-            output, _, suffix = member.name.removeprefix(f"{key}.").rpartition(".")
+            array_key, _, suffix = member.name.removeprefix(f"{key}.").rpartition(".")
             content = io.BytesIO(self._read(member))
-            values[output or "values"] = np.load(content) if suffix == "npy" else np.array(json.load(content), object)
+            values[array_key or "values"] = (
+                np.load(content) if suffix == "npy" else np.array(json.load(content), object)
+            )
         lists = {name: np.array(numbers) for name, numbers in sample.items() if isinstance(numbers, list)}
         scales = {name: array.astype(np.float32) for name, array in lists.items() if name not in NON_SCALE_ARRAYS}
         return {**values, **lists, **scales}

@@ -31,7 +31,8 @@ class SavedOutput(ABC):
     tool, by `metadata` and `num_steps`. These raise OutputError if the files are damaged or gone.
     """
 
-    if TYPE_CHECKING:  # a field in one subclass, which a real property would shadow
+    # Declared only for the type checker. A real property would conflict with the field `ReferenceOutput.feature`.
+    if TYPE_CHECKING:
 
         @property
         def feature(self) -> str: ...
@@ -68,7 +69,7 @@ class SavedOutput(ABC):
 
     @property
     def local_folder(self) -> str | None:
-        """The real path of the folder at which `SourceMetadata.relative_path` starts. None in object storage."""
+        """The real path of the output's folder, against which the video's relative path is resolved. None if remote."""
         return None
 
     @cached_property
@@ -78,11 +79,11 @@ class SavedOutput(ABC):
         return CatalogEntry(0, self.name) if metadata is None else CatalogEntry.from_metadata(0, self.name, metadata)
 
     def with_paths(self, path: str, former_paths: list[str]) -> SavedOutput:
-        """Return the output with another path of its video. No file is changed."""
+        """Return this output with an updated video path in its metadata. The saved files are not changed."""
         return self
 
     def copy(self) -> SavedOutput:
-        """Return a copy, whose metadata can be read without being cached on this object."""
+        """Return a temporary copy. Metadata that is parsed through the copy is freed with it, which saves memory."""
         return self
 
     @abstractmethod
@@ -91,12 +92,12 @@ class SavedOutput(ABC):
 
     @cached_property
     def metadata(self) -> OutputMetadata:
-        """The stored metadata or, without any, what the file names and the arrays imply."""
+        """The saved metadata. If none was saved, the metadata is inferred from the file names and the arrays."""
         return self.stored_metadata or OutputMetadata.from_json({"weights": {}, **self.load().record})
 
     @property
     def metadata_json(self) -> dict[str, Any]:
-        """The metadata in the form of `Features.record`, as far as it is known without reading arrays."""
+        """The metadata in the form of `Features.record`, without the fields that would require reading arrays."""
         return self.metadata.as_json()
 
     @property
@@ -154,7 +155,7 @@ class SavedOutput(ABC):
         return next((key for key in candidates if get_vector_dim(shapes[key]) > 1), candidates[0])
 
     def count_measured(self, key: str) -> int:
-        """Return the number of time steps that `load_measured` keeps."""
+        """Return the number of time steps, not counting the steps for which a `VideoModel` returned NaN in array `key`."""
         return self.num_steps - len(self._find_unmeasured(key))
 
     def load_measured(self, key: str) -> Features:
@@ -181,8 +182,8 @@ class SavedOutput(ABC):
 
         Args:
             key: The key of the array in `Features.values`.
-            features: The result of `load_measured`, if the caller already has it. With the result of `load`, the NaN
-                of a `VideoModel` is yielded too.
+            features: The loaded features, to avoid loading them again. By default, `load_measured` loads them, which
+                drops the time steps for which a `VideoModel` returned NaN.
         """
         features = self.load_measured(key) if features is None else features
         block_steps = max(1, VECTOR_BLOCK_SIZE // max(1, prod(features.record["shapes"][key][1:])))
@@ -227,7 +228,7 @@ class CatalogedOutput(SavedOutput):
 
 
 class CatalogedFeatures(LazyFeatures):
-    """Features without predictions, whose metadata too is restored on first access."""
+    """Lazy features that also postpone parsing their metadata until it is accessed. They have no predictions."""
 
     def __init__(self, load: Callable[[], Features], entry: CatalogEntry) -> None:
         vars(self).update(load=load, entry=entry, known_predictions=None, reads_predictions=False)

@@ -69,7 +69,7 @@ class FeatureSet:
         return replace(self, videos=videos)
 
     def get_embedding_dim(self, key: str) -> int:
-        """Raises OutputError if the videos have different dimensions."""
+        """Return the embedding dimension of the array `key`. Raises OutputError if it differs between videos."""
         dim, *others = {get_vector_dim(video.metadata.shapes[key]) for video in self.videos}
         if others:
             root = display_location(self.root)
@@ -83,7 +83,7 @@ class FeatureSet:
 
 
 def report_averaged_layers(output: SavedOutput) -> None:
-    """Log that an output with several layers is reduced to the one vector per step that analysis needs."""
+    """If an output holds several layers of a model, log that the analysis uses the mean of the layers."""
     provenance = output.metadata.provenance
     layers = provenance.settings.get("layers")
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
@@ -99,7 +99,10 @@ def describe_default_key(output: SavedOutput, key: str) -> list[str]:
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:
-    """Return the only set, or the only set with a label in `among`. Raises SettingsError if there are several."""
+    """Return the only feature set. Raises SettingsError if the user has to choose between several.
+
+    If some sets have a model label that is in `among`, the other sets are ignored.
+    """
     preferred = {label: feature_set for label, feature_set in feature_sets.items() if label in among}
     feature_sets = preferred or feature_sets
     (label, feature_set), *others = feature_sets.items()

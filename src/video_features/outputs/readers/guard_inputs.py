@@ -20,7 +20,7 @@ SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte within this many
 
 
 def folder_inputs(path: PathLike | None) -> LazyInputs | None:
-    """Return the input of a `WriteGuard` for an output folder: its saved files, source videos and checkpoints."""
+    """Return the files that must not be overwritten when a folder is read: its outputs, videos and checkpoints."""
     if not path:
         return None
     root = to_absolute_location(path)
@@ -28,7 +28,10 @@ def folder_inputs(path: PathLike | None) -> LazyInputs | None:
 
 
 def _may_be_folder_input(root: Location, location: Location) -> bool:
-    """Return False for a text table outside the folder that is not a link. This check avoids a slow listing."""
+    """Return whether a file may be one of the outputs, videos or checkpoints of the output folder `root`.
+
+    This quick check avoids listing the folder. It rules out only text tables that are outside `root` and are not links.
+    """
     if not isinstance(location, Path) or not location.name.endswith(TEXT_TABLE_SUFFIXES):
         return True
     if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # a weights index

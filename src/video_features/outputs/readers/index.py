@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 CHANGED_WARNING = "%s: changed since extraction; run `extract --overwrite` on it"
 NO_OUTPUTS_HINT = "if it holds videos, first run `extract` on them, and pass its output folder here"
-MAX_SINGLE_LOOKUPS = 100  # more names are matched against all videos at once
+MAX_SINGLE_LOOKUPS = 100  # for more names than this, indexing all videos is faster than looking up each name
 
 
 @legacy_keywords({"path": "folder"})
@@ -72,7 +72,8 @@ def load_index(folder: str | PathLike[str]) -> OutputIndex:
 
 
 class OutputIndex:
-    """The content of an output folder at the time of `open_index`. Its videos are located when they are first needed.
+    """The videos and features that an output folder held when `open_index` was called. The video files are looked up on
+    disk only when they are needed.
 
     Attributes:
         root: The folder or URL.
@@ -88,7 +89,7 @@ class OutputIndex:
         return VideoNames(self.listing.group_all())
 
     def _get_names_near(self, name: str) -> VideoNames:
-        """Return a `VideoNames` that covers every video that `name` may mean, grouping as few outputs as possible."""
+        """Return a name matcher for only the videos that `name` may refer to. Indexing all videos would be slower."""
         if self.listing.is_complete:
             return self._names
         lookup = self.listing.lookup
@@ -125,12 +126,12 @@ class OutputIndex:
 
     @cached_property
     def outputs(self) -> list[SavedOutput]:
-        """All outputs in the order of their files, except for the copies under the former names of videos."""
+        """All outputs, in file order. Copies that remain under the old name of a renamed video are left out."""
         return self._in_file_order(output for video in self.listing.group_all() for output in video.all_outputs)
 
     @cached_property
     def former_outputs(self) -> list[SavedOutput]:
-        """The copies under the former names of videos, with the paths that they were saved with."""
+        """The outputs that remain under the old names of renamed videos. Their metadata has the old video paths."""
         outputs: list[SavedOutput] = []
         for video in self.listing.group_all():
             if not video.former_outputs:
@@ -141,7 +142,7 @@ class OutputIndex:
         return self._in_file_order(outputs)
 
     def find(self, video: str | PathLike[str]) -> SavedVideo:
-        """Return the video that a path, the end of a path or an output name means.
+        """Look up a video by its path, the last components of its path, or its output name.
 
         Args:
             video: Such as `/data/day1/a.mp4`, `day1/a.mp4`, `a`, or `a.mp4 [1-3 s]` for a time range that was extracted
@@ -170,10 +171,11 @@ class OutputIndex:
 
     def _match(self, name: str) -> Match:
         match = self._get_names_near(name).match(name)
-        return self._names.match(name) if match.is_foreign else match  # the folders of other videos may rule it out
+        # If only the end of the path matched, check against all videos, whose folders may show that the match is wrong.
+        return self._names.match(name) if match.is_foreign else match
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
-        """Like `match`, for the names of one table."""
+        """Like `match`, for many names at once, such as the path column of a table. Logs at most one warning."""
         matches = self._match_all(list(names))
         _warn_about_namesakes(matches)
         return matches
@@ -186,9 +188,11 @@ class OutputIndex:
         return self._names.match_all(names)
 
     def match_paths(self, paths: Iterable[str]) -> dict[str, list[SavedVideo]]:
-        """Return, for each path or ID in a table, the video or its separately extracted time ranges, or [].
+        """Return the saved videos for each path or ID in a table.
 
-        Warns once about paths that share only their end with a video. Raises SettingsError for an ambiguous path.
+        A list is empty if nothing matches, and has several items if time ranges of the video were extracted separately.
+        Logs one warning if paths match only by their last components, as `/old/a.mp4` matches `/new/a.mp4`. Raises
+        SettingsError for an ambiguous path.
         """
         videos_by_path: dict[str, list[SavedVideo]] = {}
         foreign: dict[str, str] = {}  # {path of a video: the path in the table that shares only its end}
@@ -222,7 +226,7 @@ class OutputIndex:
         Args:
             video: One of `videos`, or a name that `find` accepts.
             feature: A label in `features`, a feature, a model or a well-known name. Not needed if there is only one.
-            start_seconds: The start of a time range. Its time steps are those that `table` and `classify` use; see
+            start_seconds: The start of a time range. Time steps are selected as in `table` and `classify`; see
                 `rule="midpoint"` of `Features.between`.
             end_seconds: The end of the range. By default, the end of the video.
 
@@ -282,7 +286,7 @@ class OutputIndex:
         )
 
     def get_by_path(self, path: str, segment: Segment | None, id: str | None = None) -> SavedVideo | None:
-        """Return the video that a run was given under an absolute path or a URL, or None. No name is guessed."""
+        """Return the video that was extracted from exactly this absolute path or URL and time range, or None."""
         at_path = self._get_names_near(path).match_recorded(path)
         videos = [video for video in at_path if _is_same_range(video.segment, segment)]
         if len(videos) > 1 and id is not None:
@@ -295,7 +299,7 @@ class OutputIndex:
 
     @cached_property
     def _folders(self) -> set[str]:
-        """All ancestors of the videos."""
+        """All folders that contain a video, directly or in a subfolder."""
         parents = {os.path.dirname(video.path) for video in self.listing.group_all()}  # noqa: PTH120  # a Path is slower
         return {str(folder) for parent in parents for folder in (Path(parent), *Path(parent).parents)}
 
@@ -313,9 +317,9 @@ class OutputIndex:
         return self.listing.get_video(output)
 
     def without_stray_arrays(self, *, of_any_model: bool = False) -> OutputIndex:
-        """Leave out, with a warning, the arrays without metadata if their model also has regular outputs here.
+        """Return an index without the arrays that lack metadata, if the same model also has outputs with metadata.
 
-        With `of_any_model`, they are left out if the folder has any regular output.
+        With `of_any_model`, an output with metadata from any model is enough. Logs a warning if arrays are left out.
         """
         regular_models = {output.model_label for output in self.listing.outputs if output.entry.names_video}
         kept, strays = [], []
@@ -340,7 +344,11 @@ class OutputIndex:
             log.warning("%s: not found; %s", _describe_paths(paths), advice)
 
     def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if some videos have changed. If `videos` is given, touched files are read in full."""
+        """Log one warning if videos have changed since extraction.
+
+        By default, all videos get a quick check. The given `videos` are hashed in full if their modification time
+        differs.
+        """
         if videos is None:
             paths = {video.path for video in self.listing.iter_displaced_videos() if video.looks_changed}
         else:
@@ -349,7 +357,7 @@ class OutputIndex:
             log.warning(CHANGED_WARNING, _describe_paths(paths))
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
-        """Log one warning for each of these models of which some videos have outputs with different settings."""
+        """Warn once per model in `labels` if a video has several outputs of that model, with different settings."""
         examples = self.listing.find_other_settings()
         for label in sorted((examples.keys() & labels) - self._warned_labels):
             self._warned_labels.add(label)
@@ -379,6 +387,7 @@ def warn_if_changed(output: SavedOutput) -> None:
 
 
 def _warn_about_namesakes(matches: dict[str, Match]) -> None:
+    """Warn if a name matched one video's output name, but also fits the file name of another video."""
     shared = [(name, match.videos[0], match.namesake) for name, match in matches.items() if match.namesake]
     if shared:
         name, video, namesake = shared[0]

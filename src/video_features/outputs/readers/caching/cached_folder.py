@@ -68,7 +68,10 @@ class CachedFolder:
         return _Children(children.keys(), folders)
 
     def raise_unless_forbidden(self, error: OutputError) -> None:
-        """Turn a denied permission into a warning, one per folder: outputs may lie beside other users' files."""
+        """Raise `error`, unless it is a local permission error, which only logs one warning per folder.
+
+        A shared output folder may contain files of other users, which must not prevent reading the rest.
+        """
         if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
             raise error
         _warn_once(self.local_path, str(error))
@@ -108,7 +111,11 @@ class CachedFolder:
         return f"{size} {modified_ns} {changed_ns}"
 
     def get_catalog_key(self, name: str, *, is_immutable: bool = False) -> int:
-        """Return the key of a file as it is now, or 0 if it is missing or too new, or if there is no catalog."""
+        """Return the key under which a file's parsed metadata is cached. The key changes when the file changes.
+
+        Returns 0 if there is no catalog, if the file is missing, or if the file is so new that a rewrite might not
+        change its timestamp. `is_immutable` skips the last check.
+        """
         version = None if self.catalog is None else self.get_file_version(name, trusts_new_file=is_immutable)
         return 0 if version is None else make_key(f"{self.name}/{name} {version}")
 

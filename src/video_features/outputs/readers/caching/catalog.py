@@ -34,14 +34,14 @@ class ShardHeader(NamedTuple):
 
 
 class IntactFiles(NamedTuple):
-    """The arrays of the entry `key` have passed their check. `state` is from `hash_file_states`."""
+    """Records that an output's arrays passed the check for damage. `state` is a hash of their sizes and times then."""
 
     key: int
     state: int
 
 
 class FolderListing(NamedTuple):
-    """The finished outputs that a folder had at some `version`, all in the format with this `suffix`."""
+    """The cached listing of a folder, valid while the folder has this `version`. All outputs have the same `suffix`."""
 
     key: int
     version: int
@@ -51,7 +51,7 @@ class FolderListing(NamedTuple):
 
 
 class Catalog:
-    """The tables of one output folder, each read on first use. Get it from `open_catalog`."""
+    """The cached metadata of one output folder, in tables that are read on first use. Create it with `open_catalog`."""
 
     def __init__(self, root: Location, folder: Path) -> None:
         self._root = root
@@ -69,7 +69,7 @@ class Catalog:
         return entries if len(entries) == len(keys) else None
 
     def forget_others(self, entries: Sequence[CatalogEntry]) -> None:
-        """Evict the outputs that were deleted or rewritten, once they are the majority."""
+        """Evict all cached entries except `entries`, but only if that removes more than half of the cache."""
         if len(self.entries) > 2 * len(entries):
             keys = {entry.key for entry in entries}
             for table in (self.entries, self.shards, self.intact):
@@ -117,4 +117,4 @@ def hash_file_states(paths: Sequence[str]) -> int | None:
             newest = status
     if newest is not None and is_racy(newest, FINE_TICK_NS):
         return None
-    return hash(tuple(states))  # hashes of integers are not salted
+    return hash(tuple(states))  # unlike for strings, `hash` of integers is the same in every process

@@ -19,7 +19,7 @@ from ...provenance import OutputMetadata, Provenance, SourceMetadata, segment_as
 
 T = TypeVar("T")
 SOURCE_COLUMNS = ("path", "size_bytes", "modified_ns", "sample_digest", "former_paths")
-SHARED_SOURCE_FIELDS = ("reader", "range_rule")  # they say which release has read the video
+SHARED_SOURCE_FIELDS = ("reader", "range_rule")  # version numbers, which are equal for all videos of a run
 STEM = "\0"  # stands for the video's stem in the names of files
 
 
@@ -30,7 +30,7 @@ class OutputKind:
     Attributes:
         step_shapes: The shape of one time step, by the key of its array.
         shared_source: The values of the SHARED_SOURCE_FIELDS.
-        source_fields: The fields of `SourceMetadata` whose values are among an entry's details.
+        source_fields: The names of the `SourceMetadata` fields whose values are stored in `CatalogEntry.details`.
         sized_files, checksummed_files: The keys of `OutputMetadata.bytes` and `checksums`, or None if it has none.
     """
 
@@ -79,7 +79,10 @@ class CatalogEntry(NamedTuple):
     def from_metadata(
         cls, key: int, name: str, metadata: OutputMetadata, id: str = "", extra: Any = None
     ) -> CatalogEntry:
-        """`extra` is any JSON value that a format keeps beside the metadata."""
+        """Split an output's metadata into the part that a run's outputs share (`kind`) and the part for this video.
+
+        `extra` is any JSON value that a format needs to keep with the entry, such as the video's position in a shard.
+        """
         source = metadata.source.as_json()
         columns = [source.pop(field, None) for field in SOURCE_COLUMNS]
         shared_source = {field: source.pop(field, None) for field in SHARED_SOURCE_FIELDS}
@@ -88,6 +91,7 @@ class CatalogEntry(NamedTuple):
         checksummed_files, checksums = _split_by_file(metadata.checksums, stem)
         step_shapes = {key: shape[1:] for key, shape in metadata.shapes.items()}
         lengths = [shape[0] for shape in metadata.shapes.values()]
+        # `kind` follows the field order of `OutputKind`. `to_metadata` unpacks `details` in the order below.
         kind: list[Any] = [metadata.provenance.as_json(), metadata.runtime, metadata.arrays, metadata.gathered]
         kind += [step_shapes, shared_source, list(source), sized_files, checksummed_files]
         details = [list(source.values()), lengths, sizes, checksums, metadata.preview_bytes, extra]
@@ -106,7 +110,10 @@ class CatalogEntry(NamedTuple):
 
     @property
     def names_video(self) -> bool:
-        """False for arrays without a sidecar file, also after `convert` has put their name in place of a path."""
+        """Whether the output records the path of its video.
+
+        Arrays without a sidecar have no path. Their copies from `convert` have only the file stem as their path.
+        """
         return self.path not in ("", self.stem)
 
     @property

@@ -44,8 +44,9 @@ def load_array_files(
 ) -> Features:
     """Load the files that the metadata lists.
 
-    The `.npy` values with `mapped_keys` are memory-mapped, as are all `.npy` values from object storage. With `verify`,
-    every file that has a checksum is read in full and compared. `is_unchanged` can spare reading the sidecar again.
+    `.npy` feature arrays are memory-mapped if their key is in `mapped_keys`, or if they come from object storage. With
+    `verify`, every file that has a checksum is read in full and compared. After loading, the sidecar is read again to
+    detect a concurrent rewrite, unless `is_unchanged` returns True.
 
     Raises:
         DamagedError: A file is missing or damaged.
@@ -98,11 +99,12 @@ def _check_preview(storage: Storage, name: str, expected_bytes: int | None, chec
 def _unreplaced(
     storage: Storage, paths: OutputPaths, metadata: OutputMetadata, is_unchanged: Callable[[], bool]
 ) -> Iterator[None]:
-    """Raise OutputError unless the files that the block has read belong to `metadata`."""
+    """Raise OutputError if another run replaced the output before the `with` block finished reading it."""
     try:
         yield
     except DamagedError:
-        check_not_replaced(storage, paths, metadata)  # the arrays of another video have other shapes and checksums
+        # A replaced output looks damaged, because its shapes and checksums differ. Report the replacement instead.
+        check_not_replaced(storage, paths, metadata)
         raise
     if not is_unchanged():
         check_not_replaced(storage, paths, metadata)
@@ -141,7 +143,7 @@ def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Feat
 
 @contextmanager
 def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
-    """Turn errors from reading a file into DamagedError, or into OutputError if its content is unknown."""
+    """Convert errors from reading a file: access errors become OutputError, and all others become DamagedError."""
     try:
         yield
     except VideoFeaturesError:

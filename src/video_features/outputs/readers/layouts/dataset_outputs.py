@@ -82,7 +82,7 @@ def _iter_unpacked_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> I
 
 
 def list_shard_outputs(folder: Location, name: str) -> list[DatasetOutput]:
-    """Return the videos in a shard or unpacked file. Raises OutputError if it is missing, damaged or foreign."""
+    """Return the videos in a shard or unpacked file. Raises OutputError if the file is missing, damaged or not ours."""
     format = find_dataset_format(name)
     assert format is not None, "the caller has checked the suffix"
     dataset, prefix = _find_enclosing_dataset(folder, format)

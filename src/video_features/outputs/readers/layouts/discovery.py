@@ -41,7 +41,7 @@ from .sidecar_outputs import (
 DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
 RERUN_HINT = "rerun the command that wrote them"
 
-# A program that loads one video by name will load more, so the indexes of shards stay in memory between calls.
+# Keeps the latest catalogs in memory, so that loading videos one by one does not read the shard indexes each time.
 _recent_catalogs = deque[Catalog](maxlen=4)
 
 
@@ -58,8 +58,9 @@ def list_outputs(
     Args:
         subfolders: Look only into these subfolders.
         with_unfinished: Also return the outputs that have lost some of their arrays.
-        trusts_folders: Do not list a folder whose own modification time is unchanged. That misses the files that were
-            edited in place, and the reference tool's outputs, so the caller must verify the outputs that it uses.
+        trusts_folders: Use the cached listing of a folder whose modification time is unchanged. The cached listing
+            misses files that were edited in place and arrays without a sidecar, so the caller must verify the outputs
+            that it uses.
         limit: Stop after this many outputs.
 
     Raises:
@@ -75,6 +76,7 @@ def list_outputs(
     else:
         found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
     outputs = list(islice(found, limit))
+    # Only a complete listing shows which cached entries are stale.
     if len(outputs) != limit:
         catalog.forget_others([output.entry for output in outputs])
     catalog.save()
@@ -82,7 +84,7 @@ def list_outputs(
 
 
 def iter_outputs(location: Location) -> Iterator[SavedOutput]:
-    """Like `list_outputs`, for callers that may stop early. Sidecars are read from their files."""
+    """Yield the finished outputs below a folder lazily, for callers that may stop early. Sidecars are not cached."""
     _check_is_folder(location)
     return _walk_outputs(CachedFolder(open_storage(location)))
 
@@ -93,9 +95,10 @@ def list_first_outputs(root: Location, subfolder: str, count: int) -> list[Saved
 
 
 def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
-    """Yield lists with the outputs that may have one of `names`: first a quick guess, then all of them.
+    """Yield two lists of the outputs that may have one of `names`, without reading the sidecars of other videos.
 
-    Neither reads the sidecars of other videos. The guess starts in the subfolder that is named like `feature`.
+    The first list is quick, because it tries the paths where a run would write the outputs. The second list comes from
+    a search of all folders, and is computed only if the caller asks for it.
     """
     _recent_catalogs.append(open_catalog(location))
     folder = CachedFolder(open_storage(location))
@@ -139,7 +142,8 @@ def _walk_outputs(
             if at_default_path := _find_at_default_path(folder, video):
                 yield from at_default_path
                 return
-    version = _get_folder_version(folder)  # before the listing, so that a file that appears meanwhile outdates it
+    # Read the version before listing the folder. A file that appears meanwhile then invalidates the cached listing.
+    version = _get_folder_version(folder)
     recalled = _recall_listing(folder, version) if folder.trusts_folders else None
     if recalled is not None:
         recalled_outputs, subfolders = recalled
@@ -285,7 +289,10 @@ def _may_have_dataset(folder: CachedFolder) -> bool:
 
 
 def _list_declared_files(folder: CachedFolder, entry: CatalogEntry) -> list[str]:
-    """In object storage, return the arrays that a sidecar lists, if the first exists. That spares many requests."""
+    """Return the array files that a sidecar in object storage lists, or [] if the caller must look for each file.
+
+    Only the first file is checked for existence, which saves one request for each other file.
+    """
     names = list(entry.to_metadata().bytes or ())
     has_only_arrays = bool(names) and len(names) == len(entry.kind.arrays)
     if folder.local_path is None and has_only_arrays and folder.storage.size(folder.path(names[0])) is not None:
@@ -294,7 +301,7 @@ def _list_declared_files(folder: CachedFolder, entry: CatalogEntry) -> list[str]
 
 
 def _is_array_file(name: str) -> bool:
-    """A plug-in's single-array format may have the same suffix as a dataset format."""
+    """Return whether a file holds a single video's arrays. The suffix is not enough: plug-ins may reuse a shard suffix."""
     return not SHARD_NAME_PATTERN.fullmatch(name) and name.endswith(_list_array_suffixes())
 
 

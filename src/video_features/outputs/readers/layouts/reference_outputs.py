@@ -24,7 +24,8 @@ from .array_files import get_lazy_array, read_array, read_bundle
 
 log = logging.getLogger(__name__)
 
-NATIVE_ONLY_KEYS = ("end_timestamps_ms", "padded_frames")  # only this package writes these, followed by a sidecar
+# v-iashin/video_features never writes these arrays. Without a sidecar, they indicate an interrupted run of ours.
+NATIVE_ONLY_KEYS = ("end_timestamps_ms", "padded_frames")
 TIMING_KEYS = ("fps", "timestamps_ms")
 I3D_KEYS = ("rgb", "flow")  # every other feature uses its own name as its key
 
@@ -121,9 +122,11 @@ def find_bare_arrays(
     if not values:
         return None
     is_native = bool(find_files(NATIVE_ONLY_KEYS))
-    other = replace(paths, stem=f"{paths.stem}_end")
-    if is_native and find_files(keys, other):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
-        is_native = bool(find_files(NATIVE_ONLY_KEYS, other))
+    end_video_paths = replace(paths, stem=f"{paths.stem}_end")
+    if is_native and find_files(
+        keys, end_video_paths
+    ):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
+        is_native = bool(find_files(NATIVE_ONLY_KEYS, end_video_paths))
     names = values | find_files(TIMING_KEYS)
     output = ReferenceOutput(CachedFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
     return output, is_native
@@ -156,6 +159,7 @@ def iter_reference_outputs(
         if isinstance(format, BundleFormat):  # a bundle without a sidecar is unfinished, or is a checkpoint
             continue
         for stem, files in sorted(_group_by_stem(names, format).items()):
+            # These arrays are from an interrupted run of this package, so the output is unfinished.
             if not files.keys().isdisjoint(NATIVE_ONLY_KEYS):
                 continue
             timing = {key: files[key] for key in TIMING_KEYS if key in files}

@@ -88,7 +88,7 @@ class SidecarOutput(CatalogedOutput):
         )
 
     def hash_array_states(self) -> int | None:
-        """Return `hash_file_states` of the files besides the sidecar, or None in object storage."""
+        """Return a hash of the sizes and times of the output's files, except for the sidecar. None in object storage."""
         if self.folder.local_path is None:
             return None
         prefix = self.folder.local_path + os.sep + self.entry.stem
@@ -113,9 +113,13 @@ def _list_endings(kind: OutputKind, format: Format) -> list[str]:
 
 @lru_cache(maxsize=1024)
 def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_name: str) -> str:
-    """Return the subfolders of the model's folder, such as `2023/`, given a folder's relative and absolute path."""
+    """Return the part of a folder's path below the model's folder: `2023/` for `clip/ViT-B_32/2023`.
+
+    `folder` is relative to the folder that the user opened. `parts` are the components of the absolute path.
+    """
     model_folder = get_model_folder(Provenance(feature, {"model_name": model_name}, {}, {}))
-    if f"{folder}/".startswith(f"{model_folder}/"):  # even if the videos have a folder of that name too
+    # Try the start of the path first, because a mirrored video folder may also be named like the model's folder.
+    if f"{folder}/".startswith(f"{model_folder}/"):
         return f"{folder}/".removeprefix(f"{model_folder}/")
     model_parts = tuple(model_folder.split("/"))
     for end in range(len(parts), len(model_parts) - 1, -1):
@@ -138,7 +142,10 @@ def _read_if_permitted(folder: CachedFolder, name: str) -> CatalogEntry | None:
 
 
 def read_sidecar(folder: CachedFolder, name: str, key: int = 0) -> CatalogEntry | None:
-    """Return the content of a file, or None if it is missing, damaged or not a sidecar. Pass its `key`, if known."""
+    """Return a sidecar's metadata, from the catalog if possible, or None if the file is missing, damaged or no sidecar.
+
+    Passing the file's catalog `key` saves a `stat` call.
+    """
     key = key or folder.get_catalog_key(name)
     if folder.catalog is None or not key:
         return _parse_sidecar(folder, name, 0)
