@@ -41,7 +41,7 @@ RUNS_FOLDER = ".video_features/runs"
 CLAIMS_FOLDER = ".video_features/claims"
 WRITE_EVERY_SECONDS, WRITE_EVERY_LINES = 30.0, 1000  # for object storage
 PROBE_BYTES = 1 << 20  # a disk with less free space counts as full
-MAX_WANTED_VIDEOS = 20_000  # for a larger run, reading all entries costs little in comparison
+MAX_WANTED_VIDEOS = 20_000  # a run with more videos parses the whole log, because filtering would save little
 RECORDED_SETTINGS = ("on_extraction", "layout", "input_root", "source_fps")
 KEY_FIELDS = ("path", "start_seconds", "end_seconds", "id")  # the items of `Video.recorded_key`
 VideoKey = tuple[Any, ...]
@@ -59,7 +59,8 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         entry["reason_parts"] = reason.as_json()
     entry["model_name"] = model
     entry.update(key)
-    if outcome.status == "skipped":  # `runner.resume` reads these fields
+    # Record the versions against which the output was checked. `runner.resume` reads them in later runs.
+    if outcome.status == "skipped":
         entry["range_rule"] = RANGE_RULE_VERSION
         entry["revision"] = REVISION
     entry["host"] = host or socket.gethostname()
@@ -98,7 +99,7 @@ class RunLog:
         self._read_offset = 0
         self._run_file = ""
         self._new_run_file: str | None = None  # None if an identical run was already registered
-        self._end_file: str | None = None  # of a registered run that streams its list
+        self._end_file: str | None = None  # set only if the registered run streams its input list
         self._latest = defaultdict[tuple[str, str], dict[VideoKey, LoggedOutcome]](dict)  # by feature and model
         self._wanted_paths: set[bytes] | None = None  # JSON-encoded, to filter lines without parsing them
         self.has_read = False  # whether `read` has been called
@@ -170,7 +171,7 @@ class RunLog:
         self._storage.write(name, content)
 
     def _exists_locally(self, name: str) -> bool:
-        """Always False in object storage, where rewriting a file is as cheap as checking for it."""
+        """Return whether a local file exists. Always False in object storage, where a check costs as much as a write."""
         return self._is_local and self._storage.size(name) is not None
 
     def list_runs(self) -> list[RunMetadata]:
@@ -238,7 +239,7 @@ class RunLog:
         return [video for video, _ in self._iter_videos([feature])]
 
     def restrict_to(self, videos: Sequence[Video]) -> None:
-        """Let `read` pass over the entries of other videos, so that a small run does not pay for a long log."""
+        """Make `read` skip the log entries of other videos, so that a long log does not slow down a small run."""
         if len(videos) <= MAX_WANTED_VIDEOS and not any(video.is_in_memory for video in videos):
             self._wanted_paths = {json.dumps(video.recorded_key()[0]).encode() for video in videos}
 
@@ -248,7 +249,8 @@ class RunLog:
         self.has_read = True
         if is_new and not self._is_local:  # in object storage, processes do not wait for each other's outcomes
             return
-        finished: dict[LoggedOutcome, LoggedOutcome] = {}  # most entries are alike, and share one object
+        # The outcomes of finished videos are mostly equal, so they share one object, which saves memory.
+        finished: dict[LoggedOutcome, LoggedOutcome] = {}
         for text in self._storage.iter_appended_lines(OUTCOMES_LOG, self._read_offset):
             self._read_offset += len(text)
             if self._wanted_paths is not None and not _may_have_path(text, self._wanted_paths):
@@ -292,11 +294,11 @@ _get_key_fields = itemgetter(*KEY_FIELDS)
 
 def _parse_outcome(line: dict[str, Any], is_new: bool) -> LoggedOutcome:
     """Parse a log entry. To save memory, the reason and location of a finished video are dropped."""
-    status, audit = line["status"], (line.get("range_rule"), line.get("revision"))
+    status, versions = line["status"], (line.get("range_rule"), line.get("revision"))
     if status in ("done", "skipped"):
-        return LoggedOutcome(status, "", "", "", is_new, *audit)
+        return LoggedOutcome(status, "", "", "", is_new, *versions)
     reason, location = _parse_reason(line), display_location(line["location"])
-    return LoggedOutcome(status, reason, line["error"], location, is_new, *audit, line.get("fault", ""))
+    return LoggedOutcome(status, reason, line["error"], location, is_new, *versions, line.get("fault", ""))
 
 
 def _parse_reason(line: dict[str, Any]) -> str:
@@ -320,7 +322,7 @@ class RunMetadata:
         settings: Only the RECORDED_SETTINGS are saved.
         videos: In-memory arrays are not saved. None if the list is streamed, as it may be too long to save.
         started_at: When the run last started. Set only when read from the run log.
-        folders: The folders among the inputs. They had no other videos than `videos`.
+        folders: The input folders. When the run started, `videos` included all of their videos.
         names: The name that selected each of `features`. Empty in legacy files.
         list_digest: Distinguishes the runs of different streamed list files. It is not read back.
         num_streamed: The length of a streamed list, if the run has reached its end. Set only when read.

@@ -193,7 +193,7 @@ def cross_validate(samples: Samples, method: Method, folds: Mapping[str, int], p
 
 
 def evaluate_held_out(samples: Samples, method: Method, parameters: Parameters, classes: Sequence[str]) -> Evaluation:
-    """Evaluate a classifier that was trained on `classes`. The result lists the classes that are true or predicted."""
+    """Evaluate a trained classifier on held-out samples. The report covers every class that occurs or is predicted."""
     best = method.predict(parameters, samples.vectors, len(classes)).argmax(axis=1)
     names, indices = np.unique(np.concatenate([samples.labels, np.array(classes)[best]]), return_inverse=True)
     truth, predicted = np.split(indices, 2)
@@ -203,7 +203,7 @@ def evaluate_held_out(samples: Samples, method: Method, parameters: Parameters, 
 
 
 def find_untestable_classes(samples: Samples) -> list[str]:
-    """Return the classes that occur in a single group. They are absent from training whenever they are tested."""
+    """Return the classes that occur in only one video or group. Cross-validation cannot both train and test them."""
     pairs = set(zip(samples.labels.tolist(), samples.groups, strict=True))
     groups_per_class = Counter(label for label, _ in pairs)
     return sorted(label for label, count in groups_per_class.items() if count == 1)

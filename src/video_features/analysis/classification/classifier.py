@@ -48,7 +48,7 @@ class Classifier:
         key: The array or layer of the training features.
         background: The class that is left out of predictions.
         smooth_seconds: The default width of the smoothing window.
-        training_videos: The `hash_videos` of the training set. Legacy files have none.
+        training_videos: A hash of each training video, to detect its reuse in an evaluation. Empty in legacy files.
     """
 
     method: Method
@@ -127,7 +127,7 @@ def hash_videos(samples: Samples) -> dict[str, str]:
 
 
 def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smooth_seconds: float) -> SegmentTable:
-    """Return the runs of time steps with one predicted class, other than the background."""
+    """Predict labeled time ranges. Consecutive time steps of one class are merged, and background is left out."""
     rows = (row for output in outputs for row in _predict_video(classifier, output, smooth_seconds))
     return SegmentTable(rows, ["label", "confidence"])
 
@@ -141,12 +141,13 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
     probabilities = classifier.method.predict(classifier.parameters, steps.vectors, len(classifier.classes))
     best = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)
     starts, ends = steps.starts.clip(0), steps.ends.copy()
-    # Steps that overlap, or are less than a step apart, meet halfway. A longer gap ends a range.
+    # If two steps overlap, or their gap is shorter than a step, move their boundary to the midpoint between them. A
+    # longer gap ends the predicted range.
     is_joined = starts[1:] - ends[:-1] < (ends - starts)[:-1]
     joined = np.flatnonzero(is_joined)
     ends[joined] = starts[joined + 1] = (ends[joined] + starts[joined + 1]) / 2
     changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
-    labels = parse_names(classifier.classes)  # numbers stay numbers
+    labels = parse_names(classifier.classes)  # a class such as "3" is reported as the number 3
     for first, stop in pairwise([0, *changes.tolist(), len(best)]):
         target = best[first]
         if classifier.classes[target] == classifier.background:
@@ -173,6 +174,6 @@ def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Proba
 
 
 def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return the settings that must match the training features. Each dataset may have its own segment table."""
+    """Return the settings that must be the same as in training. `segments` may differ, as it lists other videos."""
     settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
     return {name: value for name, value in settings.items() if name != "segments"}

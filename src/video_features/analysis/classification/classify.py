@@ -242,7 +242,7 @@ def _guard_files(
     figure: str | os.PathLike[str] | None,
     save_classifier: str | os.PathLike[str] | None,
 ) -> WriteGuard:
-    """Check the three destinations before the work starts, and return a guard against overwriting the inputs."""
+    """Check that the output files can be written, and return a guard that keeps them from overwriting any input."""
     label_sources = labels if isinstance(labels, list | tuple) else [labels]
     guard = WriteGuard(folder_inputs(folder), *label_sources, classifier)
     guard.check(output, figure, save_classifier)
@@ -414,7 +414,7 @@ def _resolve_per(per: Per | None, labels: Labels) -> Per:
 
 
 def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]) -> dict[str, Samples]:
-    """Return the features that have samples of two classes, by name. Raises SettingsError if there are none."""
+    """Return, by name, the features whose samples cover at least two classes. Raises SettingsError if none does."""
     usable = {samples.name: samples for samples in all_samples if len(np.unique(samples.labels)) > 1}
     if not usable:
         classes = [str(samples.labels[0]) for samples in all_samples if len(samples.labels)]
@@ -428,7 +428,7 @@ def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]
 
 
 def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
-    """Return the only candidate. Several candidates raise SettingsError: ranking them needs an evaluation."""
+    """Return the feature to train on when none could be evaluated. Raises SettingsError if there is more than one."""
     if len(candidates) > 1:
         label = candidates[0].feature_set.provenance.model_label
         key = Message(" with {key}", key=candidates[0].key) if label != candidates[0].name else ""

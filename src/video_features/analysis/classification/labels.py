@@ -118,7 +118,7 @@ class Labels:
 
 @dataclass(frozen=True)
 class Steps:
-    """The embeddings of one output, ordered by `times`, the moments that they describe."""
+    """The embeddings of one output, sorted by `times`. A step's time is its midpoint, or the time of its frame."""
 
     vectors: Vectors
     starts: Times
@@ -195,7 +195,7 @@ def _check_labels(labels: Labels, label_column: str) -> None:
 
 
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
-    """Load an output's time steps or, per video, their mean weighted by duration."""
+    """Load an output's time steps. With `per="video"`, return a single step: their mean, weighted by duration."""
     features = output.load_measured(key)
     vectors = read_vectors(output, features, key)
     starts, ends = features.start_seconds, features.end_seconds
@@ -301,7 +301,8 @@ def _has_split_layout(subfolders: Sequence[tuple[str, ...]]) -> bool:
     splits = {TRAIN_SPLIT, *HELD_OUT_SPLITS}
     top_folders = {names[0].lower() for names in subfolders if names}
     has_classes = any(len(names) > 1 and names[0].lower() in splits for names in subfolders)
-    # Beside other folders, a lone `train` is a class, like `car`.
+    # `train` may also be a class, next to `car`. It counts as a split only if there is a test or validation folder too,
+    # or no other folder.
     has_both_splits = TRAIN_SPLIT in top_folders and not top_folders.isdisjoint(HELD_OUT_SPLITS)
     return has_classes and (has_both_splits or top_folders <= splits)
 
@@ -325,9 +326,10 @@ def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVide
 def _find_class_folders(
     labels: Labels, root: Location, moved: Mapping[SavedVideo, list[str]], depth: int
 ) -> dict[SavedVideo, tuple[str, ...]]:
-    """Return the first `depth` folders below `root` in which each video is now. Adds warnings about moved videos.
+    """Return the folder names that label each video, and add warnings about moved videos to `labels`.
 
-    `moved` has the current paths of each moved or linked video. An empty list means that the video was not found.
+    For a video at `root/train/cat/a.mp4`, the names are `("train", "cat")` with `depth=2`, and `("train",)` with
+    `depth=1`. `moved` has the current paths of each moved or linked video, or an empty list if it was not found.
     """
 
     def get_class_folder(path: str) -> tuple[str, ...] | None:
@@ -368,7 +370,10 @@ def _get_subfolders(root: Location, path: str) -> tuple[str, ...]:
 
 
 def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
-    """Return the links below `root` to videos that were extracted elsewhere, or in a hidden folder such as `.git`."""
+    """Return, for each video, the symlinks in the class folders of `root` that point to it.
+
+    Only videos whose own path is outside the class folders, or in a hidden folder such as `.git`, are considered.
+    """
     by_target = defaultdict[str, list[SavedVideo]](list)
     for video in videos:
         folders = _get_subfolders(root, video.path)
@@ -384,7 +389,7 @@ def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, li
 
 
 def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
-    """Return, for each video that has left its path, the files below `root` that have its content, if any."""
+    """For each video that is no longer at its recorded path, return the files below `root` with the same content."""
     gone = [video for video in videos if video.sources and video.sources[0].is_gone]
     if not gone:
         return {}
@@ -477,7 +482,7 @@ def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> s
 
 
 def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
-    """Return each time step, or each piece of a long step, with the ranges that it belongs to."""
+    """Return (step index, labeled ranges that cover the step). A long step may be split, and then appears repeatedly."""
     starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
     lookup = find_steps(features, TimeRanges(starts, ends))
     covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]
@@ -490,7 +495,7 @@ def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) ->
 def _label_steps(
     covering: Sequence[CoveredStep], background: str | None, overlap: Overlap, video: str
 ) -> list[tuple[int, str]]:
-    """Return the pairs of a step and its class. A step that lasts through two consecutive labels is in two pairs."""
+    """Return (step index, class) pairs. A step that spans two consecutive labels appears once with each class."""
     pairs = []
     for step, ranges in covering:
         if not ranges and background is not None:

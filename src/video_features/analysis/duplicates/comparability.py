@@ -1,4 +1,4 @@
-"""Check that embeddings are in one space. Unlike for metrics, frame rates and sizes may differ."""
+"""Checks that embeddings come from the same model, weights and layer. Frame rates and frame sizes may differ."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def check_same_embedding_space(feature_set: FeatureSet) -> None:
 
 
 def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) -> list[str]:
-    """Raise an error if the sets overlap or are in different spaces. Return warnings about lesser differences."""
+    """Raise an error if two sets share outputs or come from different models. Return warnings about other settings."""
     check_same_embedding_space(against)
     here, there = display_location(checked.root), display_location(against.root)
     if _list_files(checked) & _list_files(against):

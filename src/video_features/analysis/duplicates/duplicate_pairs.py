@@ -47,8 +47,8 @@ class Pair:
         match_path: Path or URL of the original: the kept video, or the match in `against`.
         match_start_seconds: Start of the matching range in the kept video.
         match_end_seconds: End of that range.
-        similarity: The cosine similarity that at least `share` of the duplicate reaches after temporal alignment.
-            With `against`, `share` refers to the shorter of the two videos, which may be the match.
+        similarity: After the videos are aligned in time, the fraction `share` of the duplicate has at least this cosine
+            similarity. With `against`, the fraction refers to the shorter of the two videos.
         group: An index shared by all duplicates of the same kept video.
     """
 
@@ -68,7 +68,11 @@ class Pair:
 
 @dataclass(frozen=True)
 class Sample:
-    """The effect of a `threshold`: the number of `duplicates`, and the least similar `pairs` that it adds."""
+    """A preview of one similarity threshold.
+
+    `duplicates` is the number of duplicates found. `pairs` are the least similar pairs that the next stricter threshold
+    did not find.
+    """
 
     threshold: float
     duplicates: int
@@ -80,7 +84,7 @@ class Duplicates:
     """The duplicates in an output folder.
 
     Attributes:
-        samples: For each `threshold` tried, the number of `duplicates` and the least similar `pairs` that it adds.
+        samples: For each threshold that was tried, the number of duplicates and a few borderline pairs.
         pairs: One pair per duplicate video or shot, ordered by group. Empty without a threshold.
         keep: The remaining videos and segments, which can be passed to `extract`.
         files: Locations of the pair table and the keep list, if they were saved.
@@ -158,6 +162,7 @@ def write_report(result: Duplicates, folder: GuardedFolder, format: str) -> tupl
 
 
 def _is_report_file(storage: Storage, name: str) -> bool:
+    """Return whether an existing file was written by `duplicates`, so that it is safe to replace."""
     columns = list(peek_table(storage, name))
     if name != KEEP_FILE:
         return columns == [*PAIR_RANGE, *PAIR_COLUMNS]

@@ -1,4 +1,4 @@
-"""Copy all embeddings with content into one memory-mapped temporary file, and rank the videos by which to keep.
+"""Copies all non-blank embeddings into a memory-mapped temporary file, and ranks which videos to keep first.
 
 Blank content is recognized by its similarity to the embeddings of solid colors or of silence.
 """
@@ -40,8 +40,11 @@ from .neighbor_search import Indices
 log = logging.getLogger(__name__)
 
 BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank embedding is ignored
-MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
-# Encoders and editors add or drop a few frames, and a sample may fall on either side of a fade to black.
+# The neighbor search uses only some embeddings of a video, its "key rows". It takes a new key row each time the cosine
+# distances between consecutive embeddings add up to this value.
+MIN_DRIFT = 0.005
+# Copies whose lengths differ by up to this much count as equally long. Re-encoding adds or drops a few frames, and a
+# frame in a fade to black may count as blank in only one copy.
 LENGTH_TOLERANCE_SECONDS = 1.0
 MAX_LENGTH_TOLERANCE = 0.2  # as a share of the length, for short clips
 LocationRank = tuple[bool, int, bool]  # is missing, rank of its folder, is disposable; lower is kept first
@@ -98,9 +101,9 @@ class StoredVideo:
 def store_embeddings(
     feature_set: FeatureSet, key: str, blanks: Vectors, *, progress: bool, ranks: Mapping[SavedOutput, int] = {}
 ) -> tuple[Vectors, list[StoredVideo]]:
-    """Return the unit vectors (N, D) that match none of `blanks` (n, D), and the videos in keep priority.
+    """Return the normalized embeddings (N, D) of all videos, and the videos, with the best to keep first.
 
-    Videos with a lower value in `ranks` are preferred.
+    Embeddings that resemble one of `blanks` (n, D) are left out. Videos with a lower value in `ranks` are preferred.
     """
     videos = []
     count = 0
@@ -175,7 +178,7 @@ def _rank_by_location(
     ranks = {}
     for output, path in paths.items():
         is_missing = not is_remote(output.source) and not source_exists(output.source)
-        # A hidden folder, such as ~/.cache, may hold a whole dataset.
+        # Being hidden does not make a file disposable, because a folder such as ~/.cache may hold a whole dataset.
         rules = {find_rule(folder, is_folder=True) for folder in path.parent.parts}
         rules.add(find_rule(path.name, is_folder=False))
         is_disposable = path in proxies or bool(rules - {None, HIDDEN})
@@ -190,7 +193,7 @@ def _rank_by_location(
 
 
 def _get_quality_rank(video: StoredVideo) -> tuple[int, int, bool, str, str]:
-    """Prefer more pixels, then the larger file, then a file to a link, which would break without its target."""
+    """Return a sort key that prefers more pixels, then a larger file, then a regular file over a symlink."""
     output = video.output
     source = output.metadata.source
     pixels = (source.width or 0) * (source.height or 0)
@@ -199,7 +202,7 @@ def _get_quality_rank(video: StoredVideo) -> tuple[int, int, bool, str, str]:
 
 
 def _sort_by_keep_priority(videos: Sequence[StoredVideo], folder_ranks: Mapping[SavedOutput, int]) -> list[StoredVideo]:
-    """Sort by location, then by length, and by quality among videos of about the same length."""
+    """Sort videos with the best to keep first: by location, then by length, then by quality if lengths are similar."""
     ranks = _rank_by_location([video.output for video in videos], folder_ranks)
     by_location = defaultdict[LocationRank, list[StoredVideo]](list)
     for video in videos:

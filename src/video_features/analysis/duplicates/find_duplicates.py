@@ -178,7 +178,7 @@ def find_duplicates_in(
 
 
 def _get_blank_embeddings(feature_set: FeatureSet, key: str, warnings: list[str], *, with_flat: bool) -> Vectors:
-    """Return the embeddings of the blank content to ignore. If the model fails, add a warning and return none."""
+    """Return the embeddings of solid colors or silence. If the model fails, add a warning and return an empty array."""
     no_blanks = np.empty((0, feature_set.get_embedding_dim(key)), np.float32)
     if with_flat:
         return no_blanks
@@ -222,16 +222,18 @@ def _open_sets(
 ) -> tuple[FeatureSet, FeatureSet | None]:
     """Return the features of one model from the folder `path`, and from the folder `against` if it is given."""
     index = load_index(path).without_stray_arrays()
-    first = index.select_embeddings(feature)
+    checked_sets = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()
     if against is None:
-        return get_single_feature_set(first), None
+        return get_single_feature_set(checked_sets), None
     check_not_empty(Setting("against"), fspath(against))
     other_index = load_index(against).without_stray_arrays()
-    second = other_index.select_embeddings(feature)
+    against_sets = other_index.select_embeddings(feature)
     other_index.warn_about_missing()
-    return get_single_feature_set(first, among=second), get_single_feature_set(second, among=first)
+    return get_single_feature_set(checked_sets, among=against_sets), get_single_feature_set(
+        against_sets, among=checked_sets
+    )
 
 
 def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos: list[StoredVideo]) -> Iterator[str]:

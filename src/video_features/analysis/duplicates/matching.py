@@ -1,4 +1,6 @@
-"""Match each video to a kept video that contains it. Videos are indices here, and lower indices are kept first.
+"""Matches each video to a kept video that contains it.
+
+Videos are identified by their index in a list. Of two copies, the video with the lower index is kept.
 
 The embeddings of two videos are aligned in temporal order, at any playback speed:
 
@@ -26,9 +28,14 @@ from .embedding_store import StoredVideo
 from .neighbor_search import SEARCH_ROUNDS, Indices, NeighborSearch
 
 MAX_CANDIDATES = 6  # videos that each video is aligned with
-VOTE_EXPONENT = 16  # an embedding votes with this power of its similarity: a few exact matches beat many loose ones
-CROWD_SIZE = 50  # this many duplicates of one video can fill the clusters and hide it from other videos
-MIN_COVERAGE = 0.5  # a mostly blank video is never dropped: an intro and an hour of black may be a podcast
+# Each embedding votes for the video of its nearest neighbor, with the weight similarity ** VOTE_EXPONENT. The high
+# exponent lets a few exact matches outweigh many loose matches.
+VOTE_EXPONENT = 16
+# If a video has this many duplicates, they can crowd it out of the nearest neighbors of its other copies.
+CROWD_SIZE = 50
+# A video can be a duplicate only if more than this fraction is not blank. Two different podcasts may both consist of
+# the same intro and an hour of black frames.
+MIN_COVERAGE = 0.5
 SIMILARITY_SLACK = 0.05  # an embedding this far below the similarity of a match still belongs to the match
 
 NUM_PROBES = 120  # evenly spaced times at which a video is compared
@@ -41,7 +48,8 @@ class Match:
 
     video: int
     original: int
-    # The similarity that `share` of the video reaches. It decides the match, since a shared intro does not raise it.
+    # The fraction `share` of the video has at least this similarity. This value is compared with the threshold because,
+    # unlike the mean, it is not raised by a shared intro.
     similarity: float
     mean: float  # mean similarity, which is better at choosing among several originals
     span: tuple[float, float]  # start and end in seconds
@@ -49,7 +57,7 @@ class Match:
 
 
 class DuplicateMatcher:
-    """Finds candidate originals once, then matches at any threshold from `lowest` up."""
+    """Finds each video's candidate originals once, and can then match them at any threshold of at least `lowest`."""
 
     _searches_both_ways = False
 
@@ -90,7 +98,10 @@ class DuplicateMatcher:
         return self._matches[video, original]
 
     def _assign_sides(self) -> list[int]:
-        """Return each video's side, which is the keep priority of its output. Videos of one side are not compared."""
+        """Return a group number ("side") for each video. Videos on the same side are not compared.
+
+        Here, each output is one side, so its shots are not matched with each other. Lower sides are kept first.
+        """
         files: dict[SavedOutput, int] = {}
         return [files.setdefault(video.output, len(files)) for video in self._videos]
 
@@ -108,7 +119,7 @@ class DuplicateMatcher:
         return selected
 
     def _add_candidates(self, videos: Sequence[int], lowest: float) -> None:
-        """Let the key rows of each video vote for the videos that own their nearest neighbors."""
+        """Find the likely originals of each video. Its embeddings vote for the videos of their nearest neighbors."""
         owners, sides = np.zeros((2, len(self._vectors)), np.intp)
         for video in videos:
             owners[self._videos[video].rows] = video
@@ -158,7 +169,10 @@ class CrossSetMatcher(DuplicateMatcher):
         return selected
 
     def _match_shorter_in_longer(self, video: int, other: int) -> Iterator[Match]:
-        """Yield the alignment with `video` as the duplicate; both directions if the lengths are equal."""
+        """Align the shorter video within the longer video, or both ways if they are equally long.
+
+        Each yielded match reports `video` as the duplicate, whichever video is shorter.
+        """
         first, second = self._videos[video], self._videos[other]
         if first.length <= second.length and first.coverage > MIN_COVERAGE:
             yield self.match(video, other)
@@ -168,7 +182,7 @@ class CrossSetMatcher(DuplicateMatcher):
 
 
 def _sample_probes(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
-    """Return the rows that the probes hit and the number of probes in each, so that long shots weigh more.
+    """Sample a video at evenly spaced times. Return the time steps that are hit, and how often each is hit.
 
     `times` (n, 2) has the start and end of each row, or NaN if they are unknown.
     """
@@ -179,7 +193,10 @@ def _sample_probes(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
 
 
 def _similarity_quantile(cosines: Vectors, weights: Indices, share: float) -> float:
-    """Return the highest similarity that `share` of the probes reach, rounded so that identical vectors give 1."""
+    """Return the highest similarity that the fraction `share` of the sampled times reaches.
+
+    The result is rounded, so that identical vectors give exactly 1.
+    """
     ascending = np.sort(cosines.repeat(weights))  # one per probe
     return round(float(ascending[-math.ceil(share * NUM_PROBES)]), 4)
 

@@ -43,7 +43,9 @@ class NeighborSearch:
         if len(clusters) > 1:
             for cluster in clusters:
                 yield from self.partition(cluster, depth + 1)
-        else:  # small, or identical vectors: chunks overlap by one, so that each vector meets its predecessor
+        # The cluster is small enough, or cannot be split because its vectors are identical. Yield it in chunks that
+        # overlap by one row, so that each vector is compared with its predecessor.
+        else:
             for start in range(0, len(rows) - 1, MAX_CLUSTER_SIZE - 1):
                 yield rows[start : start + MAX_CLUSTER_SIZE]
 
@@ -85,7 +87,8 @@ class NeighborSearch:
         levels = math.ceil(math.log(leaves, MAX_CENTROIDS))
         count = math.ceil(leaves ** (1 / levels))  # equal fan-out on each level
         sample = self._vectors[self._random.choice(rows, SAMPLES_PER_CENTROID * count)]
-        mean = sample.mean(axis=0, keepdims=True)  # the shared component does not separate vectors
+        # Center the vectors, because their common mean does not help to tell them apart.
+        mean = sample.mean(axis=0, keepdims=True)
         sample -= mean
         # A single k-means step: with more, all rounds would converge to similar clusters.
         centroids = l2_normalize(self._random.standard_normal((count, sample.shape[1]), np.float32))

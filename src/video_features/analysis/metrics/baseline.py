@@ -39,7 +39,7 @@ NEGLIGIBLE_GROWTH = 1.1  # if the comparison is at most this many times the repl
 
 @dataclass(frozen=True)
 class Replica:
-    """Two disjoint subsets of the reference, in the roles of the two sets."""
+    """A smaller copy of a comparison, in which two disjoint subsets of the real videos act as the two sets."""
 
     reference: VideoGroups
     generated: VideoGroups
@@ -55,7 +55,7 @@ class Replica:
 
 
 class BaselineEstimator:
-    """Estimates the baselines of distances between two sets that have been read."""
+    """Estimates what a distance metric would give if the generated videos were real. Both sets must be read first."""
 
     def __init__(self, real: ComparedSet, fake: ComparedSet) -> None:
         self._real, self._fake = real, fake
@@ -82,7 +82,10 @@ class BaselineEstimator:
             raise TooFewSamplesError(f"subsets of the reference have too few embeddings (needed: {error})") from None
 
     def _extrapolate(self, metric: Metric, replicas: Sequence[Replica]) -> MetricValues:
-        """Scale the replicas' values to the size of the comparison, along a line of 1 / distance against size."""
+        """Extrapolate a metric from subsets of the reference to the actual set sizes.
+
+        The extrapolation assumes that 1 / distance is linear in the set size.
+        """
         values, size = _evaluate(metric, replicas)
         growth = self._size / size
         sensitivity = metric.size_sensitivity  # the slope of the line, relative to a line through the origin
@@ -109,17 +112,24 @@ class BaselineEstimator:
         return {name: value * scaling for name, value in metric.score_reference().items()}
 
     def _get_replicas(self, num_generated: int) -> list[Replica]:
+        """Return random splits of the reference: as many as the limits on rereading allow, and at least one."""
         if num_generated not in self._replicas:
             random = np.random.default_rng(0)
             first = self._draw_replica(num_generated, random)
             videos = [video for group in first.generated for video in group.videos]
             num_embeddings = sum(video.num_steps for video in videos)
-            more = min(MAX_REPLICAS, REREAD_VIDEOS // len(videos), REREAD_EMBEDDINGS // num_embeddings) - 1
-            self._replicas[num_generated] = [first, *(self._draw_replica(num_generated, random) for _ in range(more))]
+            num_more = min(MAX_REPLICAS, REREAD_VIDEOS // len(videos), REREAD_EMBEDDINGS // num_embeddings) - 1
+            self._replicas[num_generated] = [
+                first,
+                *(self._draw_replica(num_generated, random) for _ in range(num_more)),
+            ]
         return self._replicas[num_generated]
 
     def _draw_replica(self, num_generated: int, random: np.random.Generator) -> Replica:
-        """Keep entire groups as the reference, and read some of the other videos again as the generated set."""
+        """Split the real videos at random into a reference set and a stand-in for the generated set.
+
+        The reference reuses the statistics of whole groups. The videos of the other set have to be read again.
+        """
         real, fake = self._real, self._fake
         groups = [real.groups[index] for index in random.permutation(NUM_GROUPS)]
         num_kept = NUM_GROUPS * real.metadata.videos // (real.metadata.videos + num_generated)

@@ -31,7 +31,7 @@ SHOWN_HASH_DIGITS = 12
 # Two sets are reported as different if this fraction of their videos differs in a property, or if their median
 # durations differ by this fraction.
 MIN_DIFFERENCE = 0.2
-# Entries of `versions` that are not libraries. `compare` reports the revisions that affect a metric.
+# Entries of `Provenance.versions` that are not compared as library versions.
 NOT_LIBRARIES = ("python", REVISION_KEY, ARCHITECTURE_KEY)
 
 
@@ -155,7 +155,10 @@ def _decisive_settings(provenance: Provenance, key: str) -> dict[str, Any]:
 
 
 def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) -> Standard | None:
-    """Return the standard that the last set meets or resembles, with the deviations of all sets."""
+    """Return the published metric, such as FVD, whose embeddings the sets resemble, or None.
+
+    The result lists every way in which a set deviates from that metric's definition.
+    """
     deviations = ["the sets were extracted differently"] if forced else []
     standard = None
     for metadata in sets:

@@ -21,8 +21,10 @@ class Score:
     Attributes:
         name: Full name, such as `fvd-i3d-tfhub-16f`, or `fd-resnet-resnet18` for non-standard embeddings.
         value: The value of the metric.
-        interval: 95% confidence interval over sets of the same sizes. None with too few videos or embeddings.
-        floor: The value between two halves of the reference. Use `baseline`, which accounts for the set sizes.
+        interval: The 95% confidence interval, for other random sets of the same sizes. None if there are too few videos
+            or embeddings.
+        floor: The metric's value between two halves of the reference. Prefer `baseline`, which accounts for the set
+            sizes.
         rows: Number of embeddings used, as (reference, generated).
         videos: Number of videos used, as (reference, generated).
         deviations: How the result deviates from the published metric that it resembles.

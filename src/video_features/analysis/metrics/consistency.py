@@ -19,7 +19,7 @@ class TemporalConsistency(PerVideoMetric):
     bounds = (0, 1)
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
-        """Average each embedding's similarity to its predecessor and to the first embedding, across the blocks."""
+        """Return the mean similarity of each embedding to the previous and to the first embedding, and its weight."""
         total = 0.0
         first = previous = None
         for block in blocks:

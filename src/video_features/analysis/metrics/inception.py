@@ -54,7 +54,10 @@ def _entropy(probabilities: Matrix) -> float:
 
 
 def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
-    """Return a function from embeddings to logits. Raises SettingsError unless they are a classifier's input."""
+    """Return the model's classifier head, as a function from embeddings to logits.
+
+    Raises SettingsError if the saved embeddings are not the input of such a head.
+    """
     provenance = context.provenance
     if provenance.settings.get("logits"):
         return lambda logits: logits

@@ -19,7 +19,7 @@ SHA256_PATTERN = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")  # captures the 1
 def describe_protocol(
     results: Mapping[Metric, Mapping[str, Score]], real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str]
 ) -> str:
-    """Describe what all metrics share, followed by one line for each metric."""
+    """Return the report's "Protocol" section: the embeddings and sample sizes, and one line for each metric."""
     standard = next(iter(results)).context.standard
     scores = [score for named in results.values() for score in named.values()]
     sets = [(fake, "generated")]

@@ -59,7 +59,8 @@ class ComparedSet:
         Its arrays are `count` (2,), `mean` (2, D), `factor` (2, K, D), and the metadata as JSON in `settings`.
         """
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
-        factors = [np.linalg.qr(half.factor, mode="r") for half in halves]  # never store the embeddings themselves
+        # A small set's factor consists of its centered embeddings. QR keeps the covariance without revealing them.
+        factors = [np.linalg.qr(half.factor, mode="r") for half in halves]
         height = max(len(factor) for factor in factors)
         made_by = []
         for provenance in self.metadata.made_by:  # without local paths, since summaries are shared

@@ -49,7 +49,10 @@ class Prdc(Metric):
 
 
 def _squared_radii(x: Matrix) -> Matrix:
-    """Return the k-NN radii, shrunk so that a copy of the k-th neighbor is outside regardless of rounding."""
+    """Return each sample's squared distance to its k-th nearest neighbor.
+
+    The radii are shrunk slightly, so that rounding errors cannot put a copy of that neighbor inside the ball.
+    """
     radii = [np.partition(squared_distances(x[rows], x), NEAREST_K)[:, NEAREST_K].copy() for rows in block_slices(x)]
     return np.concatenate(radii) * (1 - RELATIVE_EPSILON) - RELATIVE_EPSILON * np.square(x).sum(axis=1)
 

@@ -43,7 +43,7 @@ IGNORED_SETTINGS = {
 
 
 def match_standard(provenance: Provenance) -> Standard | None:
-    """Return the standard that the embeddings meet or resemble, with their deviations, or None."""
+    """Return the published metric that uses this kind of embedding, with any deviations from its settings, or None."""
     feature = provenance.feature
     is_other_encoder = feature == "hf_audio" and "clap" not in provenance.model_name.lower()
     if feature not in STANDARDS or is_other_encoder or provenance.settings.get("streams") == "flow":
@@ -77,7 +77,10 @@ def _format_value(value: Any) -> str:
 
 
 def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -> bool:
-    """Compare the weights by their published hash. Without a hash, the source suffices: downloads are verified."""
+    """Return whether the features were computed with the published weights.
+
+    If no hash is published, it is enough that the weights came from the published URL, because downloads are verified.
+    """
     from ...models import i3d  # model families are imported on demand
 
     recorded = provenance.weights.values()

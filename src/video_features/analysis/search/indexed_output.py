@@ -31,7 +31,7 @@ from .folder_items import FeatureItem, FolderItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
 BLOCK_ROWS = 1024  # chunks are scanned together, in blocks of about this many embeddings
-CLASSES_CHUNK = -1  # the chunk with the class statistics, which is written last
+CLASSES_CHUNK = -1  # the chunk number under which an output's class statistics are stored
 ROUNDING_ERROR = 1e-5  # of a float32 dot product of unit vectors
 MIN_STEP_SECONDS = 1e-6  # the weight of a time step without duration
 
@@ -40,7 +40,11 @@ Seconds = npt.NDArray[np.float64]
 
 @dataclass(frozen=True)
 class Chunk:
-    """Consecutive time steps. `center` is their mean unit vector, weighted by duration; see `_row_dtype` for `rows`."""
+    """The quantized embeddings of consecutive time steps.
+
+    `center` is the mean of their unit vectors, weighted by duration. `rows` has each step's times, and its int8
+    difference from the center.
+    """
 
     center: Vectors
     rows: npt.NDArray[Any]
@@ -72,7 +76,7 @@ class Chunk:
         return float(_to_weights(self.rows["start"], self.rows["end"]).sum())
 
     def find_unit_vectors(self) -> npt.NDArray[np.bool_]:
-        """Mark the rows that have the length 1 instead of 0, up to the error of quantization."""
+        """Return a mask of the valid embeddings. They have a norm near 1, whereas invalid embeddings are stored as 0."""
         vectors = self.center + self.rows["scale"][:, None] * self.rows["residual"]
         return np.linalg.norm(vectors, axis=1) > 0.5
 
@@ -140,6 +144,7 @@ class IndexedOutput:
         return self.cache.get(self.version, number) or self._add_to_cache(number)
 
     def _add_to_cache(self, wanted: int) -> bytes:
+        """Quantize the whole output into the cache, and return the content of the chunk with the number `wanted`."""
         found = None
         with closing(ChunkWriter(self.cache)) as writer:
             for number, content in _encode(self.item.select_searched(self.item.output.load())):
@@ -151,7 +156,7 @@ class IndexedOutput:
 
 
 class ListedOutput(IndexedOutput):
-    """An indexed output whose `item` is created on demand, because most outputs have no hit."""
+    """An `IndexedOutput` that creates its `FeatureItem` only when needed, because most outputs have no search hit."""
 
     def __init__(self, items: FolderItems, position: int, cache: IndexCache) -> None:
         listed = items.index.listing.outputs[position]
@@ -179,7 +184,7 @@ class ListedOutput(IndexedOutput):
 
 
 def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
-    """Yield all chunks of outputs that share their cache and their embedding space."""
+    """Yield the quantized embeddings of the outputs in blocks. The outputs must share a cache and an embedding space."""
     chunks: list[tuple[int, int]] = []  # the position of the output, and the number of the chunk
     num_rows = 0
     for position, output in enumerate(outputs):
@@ -245,7 +250,7 @@ def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[
 
 
 def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:
-    """Multiply the residuals by a matrix, in chunks: for larger products, BLAS starts threads, which is slower."""
+    """Multiply the residuals by a matrix. Small products are faster here, because BLAS starts no threads for them."""
     residuals = rows["residual"]
     starts = range(0, len(rows), CHUNK_ROWS)
     products = [residuals[start : start + CHUNK_ROWS].astype(np.float32) @ matrix for start in starts]

@@ -23,9 +23,10 @@ from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit
 
 CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
 MAX_GAP_SECONDS = 1.0  # time steps that are further apart are in different scenes
-PEAK_SECONDS = 1.0  # a peak's level is its median score over this time, as denser sampling finds higher outliers
-# The threshold lies below a peak's level by MIN_DROP, or by DROP_RATIO of the level if that is more. The ratio matters
-# for image and video queries, which score far higher than texts, and vary more.
+# A peak's level is the median score in a window of this length. The maximum would grow with the sampling rate.
+PEAK_SECONDS = 1.0
+# A hit extends while the scores stay above a threshold: the peak's level minus max(MIN_DROP, DROP_RATIO × level). The
+# ratio matters for image and video queries, whose scores are far higher than for texts, and vary more.
 MIN_DROP = 0.04
 DROP_RATIO = 0.125
 TIME_TOLERANCE = 1e-6
@@ -83,7 +84,8 @@ class ScoredSteps:
             precedes_better_hit = last + 1 == free_stop and free_stop < scene_stop
             start, end = self.starts[first], self.ends[first : last + 1].max()
             is_free[first : last + 1] = False
-            if follows_better_hit or precedes_better_hit:  # this range is only the slope of the better hit
+            # A range that touches a better hit in the same scene is only that hit's fading edge, so skip it.
+            if follows_better_hit or precedes_better_hit:
                 continue
             is_free &= (self.starts > end - TIME_TOLERANCE) | (self.ends < start + TIME_TOLERANCE)
             yield peak, start, end

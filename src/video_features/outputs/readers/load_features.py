@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 ArrayLibrary = Literal["numpy", "torch"]
 ARRAY_LIBRARIES = get_args(ArrayLibrary)
-MAX_HINT_OUTPUTS = 1000  # searched for a similar name
+MAX_HINT_OUTPUTS = 1000  # an error message looks through at most this many outputs for a name to suggest
 
 
 @overload
@@ -112,7 +112,7 @@ def load_features(
 
 
 def _find_outputs(location: Location, video: str | None, feature: str | None) -> list[SavedOutput]:
-    """Return the outputs that the arguments of `load_features` may mean. A folder is listed only if it must be."""
+    """Return the outputs that match the arguments of `load_features`. Avoids listing the folder if possible."""
     if video is not None and is_output_file_in(location, video):
         location, video = parse_location(video), None
     if not is_folder(location):
@@ -127,7 +127,7 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
 
 
 def _find_by_output_name(folder: Location, video: str, feature: str | None) -> list[SavedOutput] | None:
-    """Find a video's outputs by their likely file names. Return None if only a full listing can decide."""
+    """Look for a video's outputs under their likely file names. Return None if the caller must list all outputs."""
     for outputs in iter_named_outputs(folder, list_likely_output_names(video), feature):
         match = OutputIndex(folder, [output for output in outputs if output.matches(feature)]).match(video)
         if any(fits_other_members(folder, video, saved_video.path) for saved_video in match.videos):
@@ -153,6 +153,7 @@ def _warn_about_nested_namesake(folder: Location, video: str, output: SavedOutpu
 def _select_outputs(
     root: Location, outputs: Sequence[SavedOutput], video: str | None, feature: str | None
 ) -> list[SavedOutput]:
+    """Filter outputs by video and by feature. An argument that is None matches everything."""
     index = OutputIndex(root, outputs)
     if video is None:
         return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
@@ -167,7 +168,10 @@ def _select_outputs(
 
 
 def _list_fitting_outputs(videos: Sequence[SavedVideo], name: str | None, feature: str | None) -> list[SavedOutput]:
-    """Return each video's outputs of `feature`. Prefer the outputs called `name`, even if that is a former name."""
+    """Return each video's outputs of `feature`.
+
+    If some outputs have the output name `name`, only they are returned, even if the video has since been renamed.
+    """
     found = []
     for video in videos:
         current = [output for output in video.all_outputs if output.matches(feature)]
@@ -184,7 +188,7 @@ def _parse_video(video: object) -> str:
 
 
 def _suggest_arguments(location: Location, video: str | None, feature: str | None) -> str:
-    """Return the end of a "not found" message, which suggests similar arguments that do select an output."""
+    """Return the hint for a "not found" error: similar `video` and `feature` arguments that would find an output."""
     examples = []
     if video is not None and feature is not None:
         video_outputs = _find_outputs(location, video, None)
@@ -216,7 +220,7 @@ def _find_closest_selector(feature: str | None, outputs: list[SavedOutput]) -> s
 
 
 def _list_selectors(*outputs: SavedOutput) -> str:
-    """Return, for outputs of different models, the `feature` argument that selects each."""
+    """Return a hint such as `feature='a' or feature='b'`, with the argument that selects each output's model."""
     is_one_feature = len({output.feature for output in outputs}) == 1
     names = (output.model_name if is_one_feature else output.model_label for output in outputs)
     return " or ".join(f"feature={name!r}" for name in names if name)
@@ -319,7 +323,8 @@ def _warn_about_mixed_outputs(
 
 
 def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[str]:
-    if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:  # avoids restoring the metadata
+    # Outputs with the same `kind_text` have the same settings, so their metadata need not be parsed.
+    if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:
         return []
     settings = output.metadata_json["settings"]
     other_settings = other.metadata_json["settings"]

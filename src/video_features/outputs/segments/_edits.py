@@ -1,4 +1,4 @@
-"""What the formats for video editors share: they address frames by number, from each file's start timecode."""
+"""Helpers for EDL and OTIO, which give times as frame numbers that count from each file's start timecode."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DEFAULT_FPS = 25.0  # for files without a frame rate
 
 @dataclass(frozen=True)
 class Edit:
-    """A row with both of its times, and what its file declares."""
+    """A clip on a timeline. `media` has the duration, frame rate and start timecode that the clip's file declares."""
 
     path: str
     start_seconds: float
@@ -53,7 +53,7 @@ def to_edits(rows: Iterable[SegmentRow]) -> list[Edit]:
 
 
 def _probe(path: str) -> MediaRange:
-    if not is_remote(path):  # a URL in saved metadata lacks its credentials, and may come from anyone
+    if not is_remote(path):  # Never open a URL from saved metadata: it is untrusted, and its credentials were removed.
         with log_and_ignore(MediaError, log, "Cannot probe %s", path):
             return probe_range(path)
     message = "%s: not a readable local file, so its start timecode is assumed to be 00:00:00:00"

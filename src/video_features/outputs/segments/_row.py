@@ -51,7 +51,7 @@ class SegmentRow:
         return columns[name]
 
     def get_spellings(self) -> dict[str, str]:
-        """Return `written_as`, without the cells whose values have been replaced since they were read."""
+        """Return the original text of cells such as `0.10`, by column. Cells whose value has changed are left out."""
         spellings = self.written_as.items()
         return {name: text for name, text in spellings if parse_cell(text) == self.columns.get(name, text)}
 
@@ -68,7 +68,7 @@ class Header:
 
     Attributes:
         columns: The further columns, as `{name: type}`. A type of None is inferred from the values.
-        range_names: What the path, the start and the end are called.
+        range_names: The names of the columns for the path, the start time and the end time.
     """
 
     columns: Mapping[str, type | None]
@@ -93,7 +93,7 @@ def is_missing(value: Any) -> bool:
 
 
 def parse_cell(text: str) -> str | float | bool | None:
-    """Return the value of a cell by itself. An integer beyond 64 bits stays text, because no format could hold it."""
+    """Parse a cell as a number, a boolean or a missing value, or else keep its text. Integers over 64 bits stay text."""
     stripped = text.strip()
     if stripped in MISSING_MARKERS:
         return None

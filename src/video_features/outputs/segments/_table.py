@@ -124,7 +124,7 @@ def format_path(location: str) -> str:
 
 
 def protect_inputs(table: SegmentTable[Row], *inputs: object) -> SegmentTable[Row]:
-    """Make a table's `save` refuse these inputs of a `WriteGuard`, and return the table."""
+    """Keep `table.save` from overwriting the files in `inputs`, and return the table."""
     table._inputs = inputs
     return table
 
@@ -161,7 +161,7 @@ def write_segments(
     Args:
         columns: The further columns, optionally with their types. By default, the first row's columns.
         format: By default, the suffix of the path.
-        range_names: What the path, the start and the end are called.
+        range_names: The names of the columns for the path, the start time and the end time.
     """
     writer = _load_format(format or _get_format(path))
     with path.open("xb") as file:

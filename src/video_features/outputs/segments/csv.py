@@ -18,14 +18,16 @@ from typing import IO, Any
 
 from ._row import Header, SegmentRow, is_missing, parse_cell
 
-MAX_MILLISECOND_FPS = 250  # up to this rate, a time that is rounded down to 1 ms stays closest to its own frame
+# Up to this frame rate, a frame's timestamp still identifies the frame after it is rounded down to milliseconds.
+MAX_MILLISECOND_FPS = 250
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
 NUMERIC = r"[$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?"
 MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 DATE = rf"(?=.*\d)[\d\s./-]*{MONTH}[\d\s.,/-]*"
 ERROR = r"#(n/a|name\?|div/0!|null!|num!|ref!|value!)"
 VALUE = re.compile(rf"'*({NUMERIC}|{DATE}|{ERROR}|true|false)", re.IGNORECASE)
-# A sign also starts dialogue and list items, such as `- Hello`. It is a formula only before these two patterns.
+# A leading + or - is common in ordinary text, such as `- Hello`. Such text counts as a formula only if the rest matches
+# one of the next two patterns.
 CALL_OR_LINK = r".*([=+*^&|]|\w\s*[(\uff08]|![\w$]).*"
 ARITHMETIC = r"(?![\d\s.]*$)(?=.*\d)(\$?[a-z]{1,3}\$?(?=\d)|[\d\s.()/:%-])+"  # of numbers and cells
 ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", re.DOTALL | re.IGNORECASE)
@@ -53,7 +55,10 @@ def is_escaped(cell: str) -> bool:
 
 
 def escape_formula(text: str) -> str:
-    """Escape only text that a spreadsheet would run, for files whose other readers would keep the apostrophe."""
+    """Prefix an apostrophe only to text that a spreadsheet would run as a formula.
+
+    This minimal escaping is for files that other programs read too, because they do not remove the apostrophe.
+    """
     return f"'{text}" if ACTIVE_FORMULA.fullmatch(text) or is_escaped(text) else text
 
 
@@ -63,7 +68,11 @@ def _resembles_value(text: str) -> bool:
 
 
 def _format_cell(value: Any, *, is_name: bool) -> Any:
-    """Escape text. Names such as the id `007` are left alone if possible: other programs look up files by them."""
+    """Return a cell for CSV, with a leading apostrophe if a spreadsheet would misread its text.
+
+    With `is_name`, text that only looks like a number, such as the ID `007`, is not escaped, because other programs use
+    it to look up files.
+    """
     if isinstance(value, list | dict):
         value = json.dumps(value, ensure_ascii=False, default=str)
     if not isinstance(value, str):
@@ -73,7 +82,7 @@ def _format_cell(value: Any, *, is_name: bool) -> Any:
 
 
 def _format_seconds(seconds: float | None, fps: float | None) -> str | float | None:
-    """Round the time of a frame down, or a program that does not snap to frames would lose that frame."""
+    """Format a frame's timestamp, rounded down. A rounded-up start would make other programs skip that frame."""
     if seconds is None or not fps:
         return seconds
     digits = 3 if fps <= MAX_MILLISECOND_FPS else 6

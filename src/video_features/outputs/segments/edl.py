@@ -41,20 +41,24 @@ def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
 def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
     """Yield whether each event's source timecode is drop-frame, and the event without its number."""
     fps = next((edit.fps for edit in edits if edit.fps), DEFAULT_FPS)
-    base = max(1, round(fps))  # frames per second of timecode
+    timecode_fps = max(1, round(fps))  # frames per second of timecode
     position = 0  # in frames, on the edited timeline
     for edit in edits:
         start = edit.media.timecode or Timecode()
-        source_base = max(1, round(edit.fps or fps))
-        start = start._replace(frames=start.frames * base // source_base)  # convert to the timeline's rate
-        origin = start.to_frames(base)
+        source_timecode_fps = max(1, round(edit.fps or fps))
+        start = start._replace(
+            frames=start.frames * timecode_fps // source_timecode_fps
+        )  # convert to the timeline's rate
+        origin = start.to_frames(timecode_fps)
         first, stop = edit.to_frame_range(fps)
-        source = [Timecode.from_frames(origin + k, base, is_drop_frame=start.is_drop_frame) for k in (first, stop)]
-        if position == 0:  # the first event decides for the whole timeline
+        source = [
+            Timecode.from_frames(origin + k, timecode_fps, is_drop_frame=start.is_drop_frame) for k in (first, stop)
+        ]
+        if position == 0:  # The timeline uses drop-frame timecode if its first clip does.
             is_record_drop_frame = start.is_drop_frame
         end = position + stop - first
         # "Record" is the EDL term for the position on the edited timeline.
-        record = [Timecode.from_frames(k, base, is_drop_frame=is_record_drop_frame) for k in (position, end)]
+        record = [Timecode.from_frames(k, timecode_fps, is_drop_frame=is_record_drop_frame) for k in (position, end)]
         lines = [
             f"AX       V     C        {' '.join(map(str, source + record))}",
             f"* FROM CLIP NAME: {' '.join(edit.pure_path.name.split())}",

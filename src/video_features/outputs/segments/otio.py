@@ -24,7 +24,8 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
     track = schema.Track()
     edits = to_edits(rows)
-    # The last segment may end after the declared duration, and a missing file declares none.
+    # OTIO needs each file's available range, which must cover all of its clips. The declared duration is not enough: it
+    # may be too short, or unknown if the file is missing.
     last_stops: dict[str, int] = {}
     for edit in edits:
         _, stop = edit.to_frame_range(edit.fps or DEFAULT_FPS)

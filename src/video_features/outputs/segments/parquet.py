@@ -18,7 +18,7 @@ ROW_GROUP_SIZE = 1 << 15
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
-    """Spool the row groups to disk first: a column's type is only known after its last value."""
+    """Write the rows through a temporary file, because a column's type is known only after all rows are seen."""
     import pyarrow as pa
     import pyarrow.parquet as pq
 

@@ -1,7 +1,8 @@
 r"""SubRip subtitles in UTF-8.
 
 The format has no escapes, yet players interpret `<i>`, `&lt;`, `\N` and `{\an8}`, and `-->` can start a cue. An
-invisible word joiner breaks these up. Braces hide whatever is between them, so they become full-width braces.
+invisible word joiner is inserted into such sequences, so that they are displayed as text. Players hide text between
+braces, so braces are replaced with their full-width forms.
 """
 
 from __future__ import annotations

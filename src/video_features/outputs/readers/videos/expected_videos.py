@@ -43,14 +43,15 @@ class VideoIndex(Protocol):
 
 
 class ExpectedVideo(NamedTuple):
-    """A video of a run.
+    """An input video of a logged run, with the outputs that exist for it.
 
     Attributes:
         run: The latest run that was given the video.
         saved_video: The video in the output folder, which may have moved since.
         outputs: Its outputs of the run's model, in any format and with any settings.
-        is_listed: False if only its outputs suggest that the run was given the video.
-        is_settled: Whether the `is_finished` of `iter_videos` accepted its output. `saved_video` is then None.
+        is_listed: Whether the run log mentions the video. False if the video is known only from its outputs.
+        is_settled: Whether a finished output was found under the video's logged path. The video's file was then not
+            looked up, so `saved_video` is None.
     """
 
     video: Video
@@ -75,15 +76,17 @@ class RunGroup:
     def iter_videos(
         self, index: VideoIndex, is_finished: Callable[[SavedOutput, RunMetadata], bool] | None = None
     ) -> Iterator[ExpectedVideo]:
-        """Yield each input video once, however often it has moved.
+        """Yield each input video of the runs once, even if the runs logged it under several paths.
 
         Args:
-            is_finished: Called with the outputs that were saved under a video's path. If it returns True, the video is
-                yielded as settled, without the cost of locating its file.
+            is_finished: Checks an output that was saved under a video's logged path. If it returns True, the video is
+                yielded with `is_settled` set, and the slower search for the video's file is skipped.
         """
         located = set[Hashable]()
         yielded_keys = defaultdict[str | None, set[int]](set)  # the catalog keys of yielded outputs, by video ID
-        latest_spellings: dict[str, str] = {}  # by case-folded path; an older spelling may open the same file
+        # By case-folded path. On a case-insensitive file system, two runs may have logged one file as `a.mp4` and
+        # `A.mp4`.
+        latest_spellings: dict[str, str] = {}
         for video, run, addresses in self._iter_distinct_inputs():
             path = video.path
             latest_spelling = latest_spellings.setdefault(fold_name(path), path)
@@ -100,7 +103,10 @@ class RunGroup:
                 yield expected
 
     def _iter_distinct_inputs(self) -> Iterator[tuple[Video, RunMetadata, LocalAddresses]]:
-        """Yield each input once, with its latest run. For a streamed list, only inputs with an outcome are known."""
+        """Yield each input video once, with the latest run that had it.
+
+        A run that streamed its input list did not save the list, so only its videos with a logged outcome are known.
+        """
         seen = set[Video]()
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
@@ -111,7 +117,10 @@ class RunGroup:
                     yield video, run, addresses
 
     def _follow_archives(self, videos: Iterable[Video], run: RunMetadata) -> Iterator[Video]:
-        """Expand archives into their logged members. A run lists an archive itself if it is damaged or still unread."""
+        """Yield the videos, with each archive replaced by its members that have a logged outcome.
+
+        The archive itself is yielded too if it is damaged, or if no run has read it yet.
+        """
         for video in videos:
             if not is_archive(video.shown):
                 yield video
@@ -127,11 +136,12 @@ class RunGroup:
         """
         has_outcome = self.get_latest_outcome(archive) is not None
         is_later = True
-        for other, (paths, holders) in zip(self.runs, self._listed_paths, strict=True):
+        # The runs are sorted latest first, so the runs that come before `run` here started after it.
+        for other, (paths, containing_files) in zip(self.runs, self._listed_paths, strict=True):
             is_later = is_later and other is not run
             if archive.path in paths:
                 continue
-            if archive.path in holders and (is_later or not has_outcome):
+            if archive.path in containing_files and (is_later or not has_outcome):
                 return True
             if is_later and not has_outcome and _has_scanned(other, archive):  # the archive has no videos
                 return True
@@ -139,7 +149,7 @@ class RunGroup:
 
     @cached_property
     def _listed_paths(self) -> list[tuple[set[str], set[str]]]:
-        """For each run, the paths in its list, and the files that hold them."""
+        """For each run, its input paths, and the files that contain them: an archive, or else the path itself."""
         by_run = [{video.path for video in run.videos or ()} for run in self.runs]
         return [(paths, set(map(get_holding_file, paths))) for paths in by_run]
 
@@ -153,7 +163,10 @@ class RunGroup:
         return members
 
     def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
-        """Find a video's outputs, and add it to `seen`. Return None if it was seen before or no longer counts."""
+        """Find a video's outputs, and add the video to `seen`.
+
+        Returns None if the video is already in `seen`, or if it has no outputs and is no longer a valid input.
+        """
         saved_video = _find_saved_video(video, run, index)
         if saved_video is None:
             return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
@@ -168,9 +181,10 @@ class RunGroup:
         return ExpectedVideo(video, run, saved_video, outputs)
 
     def iter_unlogged_videos(self, index: VideoIndex, names: Iterable[str]) -> Iterator[ExpectedVideo]:
-        """If a list was streamed, yield the videos that have outputs of this model, under none of these names.
+        """Yield the videos that have outputs of this model, but are not in the log. `names` are the known output names.
 
-        Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
+        This applies only to runs that streamed their input list, and so did not save it. Ray's workers write outputs
+        before the driver logs them, so an interrupted run leaves some outputs unlogged.
         """
         run = next((run for run in self.runs if run.videos is None), None)
         if run is None:
@@ -189,7 +203,10 @@ class RunGroup:
         return [output for output in video.all_outputs if output.model_label == self.provenance.model_label]
 
     def is_total_known(self, num_videos: int) -> bool:
-        """Return False if a streamed list was not read to its end, and no later run had all `num_videos` videos."""
+        """Return whether `num_videos` is the true number of inputs, and not only a lower bound.
+
+        The total is unknown if a run stopped partway through a streamed list, unless a later run had that many videos.
+        """
         for run in self.runs:
             if run.num_videos is None:
                 return False
@@ -198,16 +215,20 @@ class RunGroup:
         return True
 
     def _is_obsolete(self, video: Video, run: RunMetadata, index: VideoIndex) -> bool:
-        """Return whether an input without outputs no longer counts: it was deleted or mistyped, or is a folder."""
+        """Return whether a logged input without outputs should be ignored, instead of being reported as unfinished.
+
+        That is the case for a deleted video, a mistyped path, and a folder whose videos were extracted individually.
+        """
         if is_remote(video.path):
             return False
         path = to_local_path(video.path)
-        if os.path.isdir(path):  # noqa: PTH112  # refused as a folder of frames, and then searched for videos
+        # A run may have rejected the folder as a sequence of frames, before a later run searched it for videos.
+        if os.path.isdir(path):  # noqa: PTH112
             return index.has_videos_below(path) and not _is_finished(self.get_latest_outcome(video))
         if os.path.lexists(path) or source_exists(path):
             return False
-        was_found = any(relative_parent(folder, video.path) is not None for folder in run.folders)
-        if was_found and run is not self.runs[0]:
+        is_from_folder_scan = any(relative_parent(folder, video.path) is not None for folder in run.folders)
+        if is_from_folder_scan and run is not self.runs[0]:
             return True
         later_runs = takewhile(lambda other: other is not run, self.runs)
         return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
@@ -229,7 +250,7 @@ def _find_finished_in_place(
     addresses: LocalAddresses,
     is_finished: Callable[[SavedOutput, RunMetadata], bool],
 ) -> ExpectedVideo | None:
-    """Return the video as settled if a finished output was saved under its path, time range and ID."""
+    """Return the video with a finished output that was saved under its path, time range and ID, or else None."""
     lookup = index.listing.lookup
     positions = lookup.find_recorded_path(video.path)
     if not positions and not URL_PREFIX.match(video.path):
@@ -268,7 +289,7 @@ def list_run_groups(run_log: RunLog) -> list[RunGroup]:
 
 
 def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:
-    """Return, by `model_label`, the name by which the user last requested a model, unless that was its feature."""
+    """Return `{model label: name that the user last passed to extract}`, for names that differ from the feature."""
     names: dict[str, str] = {}
     for group in groups:
         for run in group.runs:

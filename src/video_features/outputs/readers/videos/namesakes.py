@@ -3,7 +3,7 @@
     clip/ViT-B_32/a_clip.json         run1/a.mp4, which came first
     clip/ViT-B_32/run2/a_clip.json    run2/a.mp4, its namesake
 
-Some namesakes are missed, because an exhaustive search would slow down every load.
+The search is not exhaustive, because that would slow down every call of `load_features`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from .video_names import is_sample_key
 
 log = logging.getLogger(__name__)
 
-LEAF_FOLDER_LINKS = 2  # its name and `.`; file systems that do not count subfolders report 1
+# The hard link count (`st_nlink`) of a folder without subfolders. File systems that do not track it report 1.
+LEAF_FOLDER_LINKS = 2
 LARGE_FOLDER_FILES = 1000  # a folder with more files is searched once per process
 MAX_RELISTED_VIDEOS = 50
 
@@ -48,7 +49,7 @@ def find_namesake(output: SavedOutput) -> SavedOutput | None:
 
 
 def _find_nested_sidecars(folder: Path) -> dict[str, str]:
-    """Return, for the name of each sidecar file in the subfolders, one subfolder that has it."""
+    """Return `{sidecar file name: a subfolder that contains such a file}` for all subfolders of `folder`."""
     if folder in _large_folders:
         return _large_folders[folder]
     if folder.stat().st_nlink == LEAF_FOLDER_LINKS:
@@ -66,10 +67,10 @@ def _find_nested_sidecars(folder: Path) -> dict[str, str]:
 
 
 def fits_other_members(root: Location, name: str, path: str) -> bool:
-    """Return whether a name for the archive member at `path` also fits members that `find_namesake` would miss.
+    """Return whether `name`, which matches the archive member at `path`, also matches other extracted members.
 
-    Examples are other views of the same WebDataset sample, and `clips/a` in another archive. A large output folder is
-    listed only once per process.
+    For example, `a` matches both `a.left.mp4` and `a.right.mp4` of a WebDataset sample, and `clips/a` may exist in two
+    archives. Finding out requires listing the output folder, so the result is cached for large folders.
     """
     is_plain_name = "/" not in name and "." not in Path(path).stem
     names = _list_member_names(path)
@@ -89,7 +90,10 @@ def fits_other_members(root: Location, name: str, path: str) -> bool:
 
 
 def _list_member_names(path: str) -> set[str]:
-    """Return the names of an archive member: `clips/a.left.mp4`, `clips/a.left` and `clips/a`. Empty for a file."""
+    """Return the names by which an archive member can be requested, or an empty set for an ordinary file.
+
+    For example: `clips/a.left.mp4`, `clips/a.left` and `clips/a`.
+    """
     member = split_member_path(path)
     if member is None:
         return set()

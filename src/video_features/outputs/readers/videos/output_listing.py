@@ -1,7 +1,8 @@
 """`OutputListing`: all outputs below an output folder, which are grouped into videos only when they are looked up.
 
 Grouping parses metadata and checks the videos' files, so a lookup first narrows the outputs down with `EntryLookup`.
-Two outputs can belong to one video only if a chain of equal stems connects them:
+Two outputs are "related" if they share a file stem, directly or through other outputs. Only related outputs can belong
+to the same video:
 
     output       video                                stems
     clip/a       /old/a.mp4                           a         ─┐
@@ -32,14 +33,18 @@ from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_b
 Key = TypeVar("Key")
 
 BATCH_OUTPUTS = 500  # a pass over the whole folder groups this many outputs at a time, to bound memory
-# If a lookup or a batch has more related outputs, as with `1/video.mp4`, `2/video.mp4`, the whole folder is grouped.
+# Limits on the outputs that share file stems, per lookup and per batch. Above a limit, the whole folder is grouped once
+# instead. That happens if all videos have the same file name, as in `1/video.mp4`, `2/video.mp4`.
 MAX_RELATED = 1000
 MAX_BATCH_RELATED = 20 * BATCH_OUTPUTS
 
 
 @dataclass
 class _Groups:
-    """Videos by the positions of their outputs. See `choose_outputs` for `other_settings`."""
+    """Maps outputs to their positions in the listing, and positions to videos.
+
+    `other_settings` has, per model, an example of two outputs of one video that differ in their settings.
+    """
 
     videos: dict[int, SavedVideo] = field(default_factory=dict)
     positions: dict[SavedOutput, int] = field(default_factory=dict)
@@ -74,7 +79,10 @@ class OutputListing:
         return self._all_videos
 
     def list_videos(self, positions: Iterable[int]) -> list[SavedVideo]:
-        """Return the videos of these outputs and of related outputs. A video is the same object in every call."""
+        """Return the videos of the outputs at `positions`, and of the outputs that share a file stem with them.
+
+        Repeated calls return the same `SavedVideo` objects.
+        """
         related = sorted(positions) if self.is_complete else self.lookup.with_related(positions)
         if len(related) > MAX_RELATED:
             self.group_all()
@@ -89,7 +97,7 @@ class OutputListing:
         return self._kept.positions[output]
 
     def iter_current_outputs(self, positions: Sequence[int]) -> Iterator[SavedOutput]:
-        """Yield outputs with the current paths of their videos, except for the copies under former names."""
+        """Yield the outputs at `positions` with up-to-date video paths. Skips leftover copies of renamed videos."""
         for position, groups in self._iter_grouped(positions):
             outputs = groups.videos[position].all_outputs
             yield from (output for output in outputs if groups.positions[output] == position)
@@ -99,7 +107,7 @@ class OutputListing:
         return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
 
     def find_unchosen(self) -> set[int]:
-        """Return the positions of the outputs that lost to another output of the same video and model."""
+        """Return the positions of the outputs that are unused because their video has a preferred output of that model."""
         if self._unchosen is None:
             unchosen = set()
             for position, groups in self._iter_grouped(self.lookup.list_contested()):
@@ -133,7 +141,7 @@ class OutputListing:
         return self.lookup.list_displaced()
 
     def _iter_grouped(self, positions: Sequence[int]) -> Iterator[tuple[int, _Groups]]:
-        """Yield each position with groups that have its video. Memory is bounded by a batch."""
+        """Yield each position with a `_Groups` in which its video can be looked up. Works in batches, to save memory."""
         for start in range(0, len(positions), BATCH_OUTPUTS):
             batch = positions[start : start + BATCH_OUTPUTS]
             groups = self._group_batch(batch)
@@ -169,7 +177,7 @@ class OutputListing:
         groups.videos.update(by_position)
 
     def _get_rank(self, provenance: Provenance) -> int:
-        """The most common settings come first."""
+        """Return 0 for the settings that most outputs in the folder have, 1 for the next most common, and so on."""
         return self._ranks[describe_settings(provenance)]
 
     @cached_property
@@ -196,7 +204,7 @@ class EntryLookup:
         self._fingerprints = fingerprints
 
     def find_names(self, names: Iterable[str]) -> list[int]:
-        """Return the outputs that paths or output names may mean, judging by their last part."""
+        """Return the positions of the outputs that have the same file stem as one of these paths or output names."""
         last_parts = map(_get_last_part, names)
         stems = {stem for part in last_parts for stem in (part, get_stem(part))}
         return [position for stem in stems for position in self._by_stem.get(stem, ())]
@@ -211,7 +219,7 @@ class EntryLookup:
         return self._by_path.get(path, ())
 
     def with_related(self, positions: Iterable[int]) -> list[int]:
-        """Return these outputs and all that may belong to the same videos, in order."""
+        """Return the sorted `positions`, plus the positions of all outputs that may belong to the same videos."""
         found = set(positions)
         seen_stems = set[str]()
         pending = list(found)
@@ -223,7 +231,7 @@ class EntryLookup:
         return sorted(found)
 
     def list_contested(self) -> list[int]:
-        """Return the outputs whose video may have another output of the same model. Only these need a choice."""
+        """Return the positions of the outputs whose video may have another output of the same model."""
         contested = set[int]()
         for positions in self._by_stem.values():
             if len(positions) > 1:
@@ -238,7 +246,7 @@ class EntryLookup:
         return self.with_related(contested)
 
     def list_displaced(self) -> list[int]:
-        """Return the outputs of local videos whose recorded path does not have the recorded size and time now."""
+        """Return the positions of the outputs whose local video is gone, or has a new size or modification time."""
         return [
             position
             for position, entry in enumerate(self._entries)
@@ -290,7 +298,7 @@ def _list_stems(entry: CatalogEntry) -> set[str]:
 
 
 def _get_last_part(name: str) -> str:
-    """Letter case and the form of accents are ignored, as on macOS."""
+    """Return the last component of a path or URL, with letter case and Unicode accents normalized as on macOS."""
     if "://" in name:
         name = display_location(name)
     last = name.rstrip("/\\").rpartition("/")[2].rpartition("\\")[2]

@@ -51,8 +51,8 @@ class SavedVideo:
     """A video with saved features, or a time range of a video that was extracted by itself.
 
     Attributes:
-        path: Where the video is now or, if it is missing, where it was last. A URL has no credentials. Outputs without
-            metadata only give their name.
+        path: The video's current path, or its last known path if it is missing. A URL has no credentials. For outputs
+            without metadata, this is the output name.
         segment: The time range that was extracted, or None for the entire video.
         is_missing: Whether the file is gone. URLs are not checked.
         outputs: One output for each feature and model, by a label such as `clip ViT-B/32`.
@@ -62,7 +62,8 @@ class SavedVideo:
     segment: Segment | None
     is_missing: bool
     outputs: dict[str, SavedOutput] = field(default_factory=dict)
-    all_outputs: list[SavedOutput] = field(default_factory=list)  # also other formats, settings and names
+    # Unlike `outputs`, this includes further outputs of a model in other formats, or with other settings or names.
+    all_outputs: list[SavedOutput] = field(default_factory=list)
     former_outputs: list[SavedOutput] = field(default_factory=list)  # superseded after the video was renamed
     sources: list[SavedSource] = field(default_factory=list)  # the current source comes first
 
@@ -90,12 +91,12 @@ class SavedVideo:
 
     @property
     def is_changed(self) -> bool:
-        """Whether the file has other content than at extraction. A file with a new modification time is read, once."""
+        """Whether the file's content has changed since extraction. If its modification time differs, it is hashed once."""
         return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
 
     @property
     def looks_changed(self) -> bool:
-        """Like `is_changed`, judged by the size and a few kilobytes."""
+        """A faster `is_changed`, which compares only the file's size and a hash of a few kilobytes."""
         return any(source.state is FileState.REPLACED for source in self.sources if not source.is_former)
 
     @property
@@ -106,18 +107,19 @@ class SavedVideo:
 
 @dataclass(eq=False)
 class SavedSource:
-    """One state of a file, as some outputs have recorded it, and the `path` at which that file is now."""
+    """A video file as outputs recorded it, with one path, size and modification time. `path` is where it is now."""
 
     metadata: SourceMetadata
     outputs: list[SavedOutput]
     path: str = ""
     is_missing: bool = False
     is_former: bool = False  # the video was moved, and other outputs have its current path
-    row_name: str = ""  # the row's ID, if a `VideoModel` has computed several rows of a list from this file
+    # Set if an input table lists this file in several rows, for each of which a `VideoModel` has run: the row's ID.
+    row_name: str = ""
 
     @cached_property
     def state(self) -> FileState:
-        """The state of the file at `path` on first access, judged by its size, its time and a few kilobytes."""
+        """Whether the file at `path` is still the recorded video, judged by its size, its time and a partial hash."""
         return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata)
 
     @cached_property
@@ -146,9 +148,10 @@ def get_fingerprint(path: str) -> Fingerprint | None:
 
 
 def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False) -> FileState:
-    """Compare the file at a path with a saved source. If their sizes and times are equal, that takes one `stat`.
+    """Return whether the file at `path` is still the video that `metadata` describes.
 
-    Otherwise samples are compared and, with `in_full`, the SHA-256.
+    An equal size and modification time are enough. Otherwise, a hash of a few kilobytes is compared. With `in_full`,
+    the SHA-256 of the whole file is compared too.
     """
     if not metadata.is_local:
         return FileState.UNKNOWN
@@ -158,8 +161,8 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
         stat_source(path)  # unlike `identify`, this distinguishes a missing file from an invalid one
         is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
     except (OSError, ValueError, MediaError) as error:
-        may_be_behind_damage = isinstance(error, MediaError) and split_member_path(path) is not None
-        if is_access_error(error) or may_be_behind_damage:
+        may_be_in_damaged_archive = isinstance(error, MediaError) and split_member_path(path) is not None
+        if is_access_error(error) or may_be_in_damaged_archive:
             log.debug("%s cannot be compared with its outputs: %s", path, error)
             return FileState.UNKNOWN
         return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
@@ -170,8 +173,10 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
     """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable."""
     if file.size_bytes != metadata.size_bytes:
         return False
-    if is_unchanged(metadata, file):  # a folder of frames
+    # Only a folder of frames can be unchanged here. The caller has already checked ordinary files.
+    if is_unchanged(metadata, file):
         return True
+    # Older releases saved no hash, so only the modification times can be compared.
     if metadata.sample_digest is None:
         return may_have_kept_time(metadata, file)
     is_same = metadata.sample_digest == file.sample_digest
@@ -199,7 +204,7 @@ def get_relative_location(output: SavedOutput) -> str | None:
 
 
 def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFingerprints) -> list[SavedVideo]:
-    """Return the videos of some outputs. `SavedVideo.outputs` is not filled in yet.
+    """Group outputs by the video that they belong to. `choose_outputs` fills in `SavedVideo.outputs` afterward.
 
     Args:
         positions: The outputs, with their positions in the listing. An output of a moved video is replaced by a copy
@@ -207,14 +212,14 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
     """
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
-    with_rows = _find_videos_with_several_rows(positions)
+    videos_with_several_rows = _find_videos_with_several_rows(positions)
     for output in positions:
         if output.stored_metadata is None:
             video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
             video.all_outputs.append(output)
             continue
         metadata = output.stored_metadata.source
-        row_name = output.entry.stem if (metadata.path, metadata.segment) in with_rows else ""
+        row_name = output.entry.stem if (metadata.path, metadata.segment) in videos_with_several_rows else ""
         name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else row_name
         key = metadata.path, metadata.segment, metadata.size_bytes, metadata.modified_ns, name
         if key not in sources:
@@ -231,7 +236,10 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
 
 
 def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
-    """Return the paths and time ranges that a `VideoModel` has computed for several rows, such as two questions."""
+    """Return the (path, time range) of each video that a `VideoModel` has processed for several rows of a table.
+
+    For example, a table for question answering may list one video twice, with two questions.
+    """
     first_rows: dict[Hashable, object] = {}
     found = set()
     for output in outputs:
@@ -253,7 +261,7 @@ def _is_named_by_id(metadata: SourceMetadata) -> bool:
 
 
 class _SourceLocator:
-    """Sets `path` and `is_missing` of saved sources."""
+    """Finds where each recorded video file is now, and stores the result in its `path` and `is_missing`."""
 
     def __init__(self, sources: Iterable[SavedSource], fingerprints: LegacyFingerprints) -> None:
         self._sources = list(sources)
@@ -287,9 +295,9 @@ class _SourceLocator:
                     _follow_respelling(source, stored_path, sources)
 
     def _move_to_links(self) -> None:
-        """Move sources from a symlink's target to the symlink, if outputs of the same name have the symlink's path.
+        """Give a source the path of a symlink to its file, if other outputs with the same name recorded that symlink.
 
-        Legacy outputs store the target's path, whereas current outputs store the symlink's path.
+        Older releases recorded the symlink's target, whereas current releases record the symlink itself.
         """
         by_state = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
         for source in self._sources:
@@ -306,7 +314,11 @@ class _SourceLocator:
                             source.path = path
 
     def _locate(self, source: SavedSource) -> None:
-        """Look beside the outputs, in case both were moved, then at the recorded paths, then in moved folders."""
+        """Set the current path of a video file, or mark the file as missing.
+
+        The places are tried in this order: the path relative to the outputs, in case both were moved together; the
+        recorded path; the video's former paths; and folders near the output folder.
+        """
         source.path = source.metadata.path
         output = source.outputs[0]
         if source.metadata.sample_digest is None:
@@ -324,7 +336,7 @@ class _SourceLocator:
         source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
 
     def _try_path(self, source: SavedSource, path: str) -> bool:
-        """Move the source to `path` if its file is there, and return whether it is."""
+        """Return whether the source's video file is at `path`. If so, also update `source.path`."""
         if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
             return False
         if get_file_state(path, source.metadata) is not FileState.PRESENT:
@@ -333,7 +345,7 @@ class _SourceLocator:
         return True
 
     def _is_known_move(self, source: SavedSource, path: str) -> bool:
-        """Return whether other outputs of this name have recorded `path` since the video moved there."""
+        """Return whether an output with the same name has recorded `path`, which indicates a move and not a copy."""
         return source.outputs[0].name in self._names_by_path[path]
 
     @cached_property
@@ -345,7 +357,11 @@ class _SourceLocator:
 
 
 def _follow_respelling(source: SavedSource, stored_path: str, others: list[SavedSource]) -> None:
-    """Give a source its path as spelled on disk, or make it a former name of the sources that have that path."""
+    """Handle a video whose file name has changed only in letter case, and is now `stored_path`.
+
+    If the video was extracted again under the new spelling, the old path becomes one of that source's former paths.
+    Otherwise, only the path of `source` is corrected.
+    """
     successors = [
         other for other in others if other.path == stored_path and is_same_content(source.metadata, other.metadata)
     ]
@@ -359,7 +375,7 @@ def _follow_respelling(source: SavedSource, stored_path: str, others: list[Saved
 
 
 def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, output_folder: str | None) -> list[Path]:
-    """Return where a folder may be if it moved with outputs that have no current relative path.
+    """Guess where a missing video folder is now, assuming that it was moved together with the output folder.
 
     For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
     """
@@ -370,7 +386,8 @@ def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, ou
     for parent in Path(output_folder).parents:
         candidates.append(parent)
         for start in range(len(parts)):
-            if is_folder(f"{parent}/{parts[start]}"):  # cached for all folders of an archive
+            # Check the top folder first. Many video folders share it, so this answer is usually cached.
+            if is_folder(f"{parent}/{parts[start]}"):
                 moved = parent.joinpath(*parts[start:])
                 if is_folder(moved):
                     candidates.append(moved)
@@ -380,7 +397,7 @@ def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, ou
 
 
 def _exists(path: str) -> bool:
-    """A path that cannot be checked, for lack of permission or of a connection, does not count as missing."""
+    """Return whether a path exists. If a permission or network error prevents the check, assume that it does."""
     try:
         stat_source(path)
     except (OSError, ValueError) as error:
@@ -389,7 +406,7 @@ def _exists(path: str) -> bool:
 
 
 def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
-    """Return one video for each file, with the sources that recorded it under former names or at other times."""
+    """Merge the sources that describe one file, such as before and after a rename, into one video each."""
     successors = _follow_moves(sources)
     at_path: dict[tuple[str, Segment | None], list[SavedVideo]] = {}
     video_of: dict[SavedSource, SavedVideo] = {}
@@ -416,7 +433,10 @@ def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
 
 
 def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
-    """Compare two sources at one path. A program may save many videos under one temporary path, each with an ID."""
+    """Return whether two sources with the same path are the same video.
+
+    They need not be: a program may write many videos to one temporary path, and extract each under its own ID.
+    """
     if not {output.name for output in first.outputs}.isdisjoint(output.name for output in second.outputs):
         return True
     if first.row_name != second.row_name:
@@ -429,21 +449,21 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
 
     An output under a former name stays current unless the feature was extracted again under the new name.
     """
-    replacing = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
+    recomputed_kinds = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
     for listed in source.outputs:
         output = listed
         if source.metadata.path != video.path and source.metadata.is_local:
             former_paths = [path for path in listed.metadata.source.known_paths if path != video.path]
             output = listed.with_paths(video.path, former_paths)
             positions[output] = positions[listed]
-        if replacing and _get_file_kind(output) in replacing:
+        if recomputed_kinds and _get_file_kind(output) in recomputed_kinds:
             video.former_outputs.append(output)
         else:
             video.all_outputs.append(output)
 
 
 def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
-    """Of one video's outputs that differ only in their format or name, keep the first."""
+    """Remove redundant outputs of one video. If outputs differ only in their format or name, keep the first."""
     kinds: dict[Hashable, SavedOutput] = {}
     for output in outputs:
         kinds.setdefault(_get_output_kind(output) if output.stored_metadata else output, output)
@@ -475,10 +495,11 @@ def describe_settings(provenance: Provenance) -> tuple[str, str]:
 
 
 def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
-    """Give the sources that are gone the path to which `extract` has seen their file move.
+    """Apply the moves that `extract` has recorded to the sources whose file is no longer at its path.
 
     Returns:
-        `{source that is gone: the source that has the same time range under the current path}`.
+        `{old source: new source}` for each time range that was extracted again after the move. Other moved sources get
+        their file's current path instead.
     """
     successors = {}
     for group in _iter_linked_sources(sources):
@@ -497,7 +518,10 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
 
 
 def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
-    """Another name and another time suggest two IDs of one video, each deleted after extraction, not a rename."""
+    """Return whether two missing files with the same content were probably separate copies.
+
+    A rename keeps the modification time, and a move keeps the file name. If both differ, neither is likely.
+    """
     return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
 
 
@@ -521,7 +545,7 @@ def _link_sources(sources: Sequence[SavedSource]) -> dict[SavedSource, list[Save
 
 
 def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
-    """Yield the groups of sources that moves connect: the connected components of `_link_sources`."""
+    """Yield groups of sources that describe one file before and after it was moved, once or several times."""
     links = _link_sources(sources)
     seen = set[SavedSource]()
     for first in links:
@@ -540,7 +564,7 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
 def choose_outputs(
     videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
 ) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-    """Fill in `SavedVideo.outputs`. If a video has several outputs of one model, the best-ranked settings win.
+    """Choose one output per model for each `SavedVideo.outputs`. The output with the lowest `get_rank` wins.
 
     Returns:
         By label, an example of a chosen output and of an output that was left out because it has other settings.

@@ -60,7 +60,7 @@ class Match:
     Attributes:
         is_exact: Whether the name is their path or output name, so that no other output of the folder matches better.
         is_foreign: Whether the name is a path that shares only its end with the videos' paths.
-        namesake: Another video whose path also ends with the name, and which only has a different output name.
+        namesake: Another video whose path also ends with the name. It was not chosen because its output name differs.
     """
 
     videos: list[SavedVideo]
@@ -69,7 +69,7 @@ class Match:
     namesake: SavedVideo | None = None
 
     def check_unambiguous(self, name: str) -> None:
-        """Raise SettingsError if the videos are not all of one file."""
+        """Raise SettingsError if the name matched several files. Several time ranges of one file are allowed."""
         files = list({video.file_key: video for video in self.videos}.values())
         if len(files) > 1:
             first, second = files[:2]
@@ -86,7 +86,7 @@ class VideoNames:
         self._key_endings: dict[int, VideosByName] = {}
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
-        """Match the names of one table, which may rule each other out."""
+        """Match all names in a table. If the table has `day1/a.mp4`, its `day2/a.mp4` cannot match that video too."""
         matches = {name: self.match(name) for name in dict.fromkeys(names)}
         foreign = [name for name, match in matches.items() if match.is_foreign]
         if foreign:
@@ -97,7 +97,7 @@ class VideoNames:
         return matches
 
     def match(self, name: str) -> Match:
-        """Return the videos that match best. `a.mp4 [1-3 s]` is a time range that was extracted by itself."""
+        """Return the videos that best match a name. A name such as `a.mp4 [1-3 s]` selects an extracted time range."""
         time_range = TIME_RANGE_PATTERN.fullmatch(name)
         if time_range is None or name in self._by_output_name:
             return self._match_path(name)
@@ -107,7 +107,10 @@ class VideoNames:
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
     def match_recorded(self, path: str) -> list[SavedVideo]:
-        """Return the videos at an absolute path or URL, or the videos that moved away if no other file is there now."""
+        """Return the videos that are at an absolute path or URL.
+
+        If there are none, return the videos that used to be there, unless a different file has taken their place.
+        """
         if path in self._by_path:  # without resolving links
             return _without_stale_videos(self._by_path[path])
         paths = _list_absolute_forms(path)
@@ -153,7 +156,10 @@ class VideoNames:
         return _has_better_file(video, name) or self._is_in_sibling(video, name)
 
     def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
-        """`KEY` means `KEY.mp4`, even if legacy outputs have given that name to `KEY.left.mp4`."""
+        """Return the video `KEY.mp4` if the name `KEY` has matched another file of the same WebDataset sample, or [].
+
+        Older releases could give the output name `KEY` to a file such as `KEY.left.mp4`.
+        """
         if not is_sample_key(name, video.path):
             return []
         sample = get_sample_path(video.path)
@@ -164,6 +170,7 @@ class VideoNames:
         return self._get_key_endings(len(parts)).get("/".join(parts), [])
 
     def _find_namesake(self, name: str, videos: list[SavedVideo]) -> SavedVideo | None:
+        """Return a video other than `videos` whose path also ends with `name`, or None."""
         parts = _split_name(name)
         fitting = self._get_endings(len(parts), is_former=False).get("/".join(parts), [])
         if is_sample_key(name, videos[0].path):
@@ -174,7 +181,7 @@ class VideoNames:
         return next((video for video in fitting if video.path not in paths), None)
 
     def _find_links(self, file: Fingerprint) -> list[SavedVideo]:
-        """Return the videos at the first path that is a link to a file, or to the same target."""
+        """Return the videos whose path resolves to the same file as `file`. Of several such paths, only one is used."""
         candidates = self._by_size_and_time.get((file.size_bytes, file.modified_ns), [])
         target = os.path.realpath(file.identity.address)
         links = [video for video in candidates if os.path.realpath(video.path) == target]
@@ -182,7 +189,7 @@ class VideoNames:
         return [video for video in links if video.path == first]
 
     def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
-        """Yield the matches of a name, best first, in the order of the module's docstring. Most are empty."""
+        """Yield the result of each rule for matching a name, from the strictest to the loosest. Most are empty."""
         displayed = _normalize(display_location(name))
         yield Match(self._by_output_name.get(displayed, []), is_exact=True)
         yield Match(self._by_former_output_name.get(displayed, []), is_exact=True)
@@ -214,23 +221,29 @@ class VideoNames:
             yield Match(self._get_endings(len(parts), is_former).get("/".join(parts), []), is_foreign=is_foreign)
 
     def _is_known_folder(self, parts: list[str]) -> bool:
-        """Return whether `day2/a.mp4` is another video than `day1/a.mp4`, because other videos are in `day2`."""
+        """Return whether a path's parent folder has extracted videos, but none with this file name.
+
+        If so, the path `day2/a.mp4` means a video that was not extracted, and must not match `day1/a.mp4`.
+        """
         if len(parts) < 2 or parts[-2] not in self._folder_names:
             return False
         return not any(match.videos for match in self._match_ending(parts[-2:]))
 
     def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
-        """Return whether a name is in another dataset split than the video, or in a neighboring folder of videos."""
+        """Return whether the path `name` points to another folder of the same dataset than the video's folder.
+
+        That is either another split, such as `train` instead of `val`, or a nearby folder with extracted videos.
+        """
         parts = _split_name(name)
-        for own in map(_split_name, list_unpacked_paths(video.path)):
+        for video_parts in map(_split_name, list_unpacked_paths(video.path)):
             name_splits = _list_splits(parts)
-            video_splits = _list_splits(own[-len(parts) - 1 :])
+            video_splits = _list_splits(video_parts[-len(parts) - 1 :])
             if name_splits and video_splits and name_splits.isdisjoint(video_splits):
                 return True
-            index = _find_differing_folder(parts, own)
-            if index is not None and parts[index] not in own:
-                beside = (*own[:index], parts[index])
-                below = (*own[: index + 1], parts[index])
+            index = _find_differing_folder(parts, video_parts)
+            if index is not None and parts[index] not in video_parts:
+                beside = (*video_parts[:index], parts[index])
+                below = (*video_parts[: index + 1], parts[index])
                 if beside in self._folders or below in self._folders:
                     return True
         return False
@@ -313,19 +326,19 @@ def is_sample_key(name: str, path: str) -> bool:
 
 
 def describe_file(path: str, *other_names: str) -> SavedVideo:
-    """Return a video without outputs, for matching names with a file that need not have been extracted."""
+    """Wrap a file in a `SavedVideo` without outputs, so that names can be matched against files before extraction."""
     source = SavedSource(SourceMetadata(path, former_paths=list(other_names)), [], path)
     return SavedVideo(path, None, is_missing=False, sources=[source])
 
 
 def list_stems(name: str) -> set[str]:
-    """Return the last part of a path with and without its suffix. Names that may match have one of them in common."""
+    """Return a path's file name with and without its suffix. Two paths can match only if these sets intersect."""
     last = "".join(_split_name(name)[-1:])
     return {last, posixpath.splitext(last)[0]}
 
 
 def list_lookup_names(name: str) -> list[str]:
-    """Return the spellings of a name to look up. Except for symlinks, a matching video shares a spelling's stem."""
+    """Return the variants of a name by which to find candidate videos: without a time range, decoded, and absolute."""
     time_range = TIME_RANGE_PATTERN.fullmatch(name)
     names = [name] if time_range is None else [name, time_range[1]]
     last_parts = [part for item in names for part in _split_name(item)[-1:]]
@@ -343,18 +356,21 @@ def _find_differing_folder(first: list[str], second: list[str]) -> int | None:
 
 
 def _has_better_name(video: SavedVideo, name: str, listed: set[tuple[str, ...]]) -> bool:
-    """Return whether a table also has this name with the video's own folder."""
+    """Return whether a table has a path that fits the video better than `name`, because it has the video's folder."""
     parts = _split_name(name)
-    own = _split_name(video.path)
-    index = _find_differing_folder(parts, own)
-    return index is not None and (*parts[:index], own[index], *parts[index + 1 :]) in listed
+    video_parts = _split_name(video.path)
+    index = _find_differing_folder(parts, video_parts)
+    return index is not None and (*parts[:index], video_parts[index], *parts[index + 1 :]) in listed
 
 
 def _has_better_file(video: SavedVideo, name: str) -> bool:
-    """Return whether a folder beside the video's has a different file that shares more of its path with the name."""
+    """Return whether `name` fits a different file on disk better than it fits the video.
+
+    For the video `/data/day1/a.mp4` and the name `day2/a.mp4`, this looks for `/data/day2/a.mp4`.
+    """
     parts = _split_name(name)
-    own = _split_name(video.path)
-    index = _find_differing_folder(parts, own)
+    video_parts = _split_name(video.path)
+    index = _find_differing_folder(parts, video_parts)
     parents = PurePath(video.path).parents
     if index is None or is_remote(video.path) or len(parents) < -index:
         return False
@@ -363,7 +379,7 @@ def _has_better_file(video: SavedVideo, name: str) -> bool:
 
 
 def list_likely_output_names(name: str) -> list[str]:
-    """Return the output names to try before the whole folder is listed. A time range is found by its video's stem."""
+    """Guess the output names of a video from its path or ID, so that the output folder need not be listed."""
     time_range = TIME_RANGE_PATTERN.fullmatch(name)
     path = name if time_range is None else time_range[1]
     file_name = posixpath.basename(display_location(path) if is_remote(path) else to_local_path(path).as_posix())
@@ -395,7 +411,7 @@ def _look_up(videos: VideosByName, names: list[str]) -> list[SavedVideo]:
 
 
 def _list_absolute_forms(name: str) -> list[str]:
-    """Return the forms in which the metadata may have a path."""
+    """Return the spellings under which metadata may store a path: as given, absolute, and with symlinks resolved."""
     if is_remote(name):
         return [display_location(canonical_location(name))]
     forms = [name]
@@ -413,7 +429,10 @@ def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
 
 
 def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
-    """Return whether a file may be this video. An equal size alone suffices only if the video is missing."""
+    """Return whether a file may have the content of a saved video.
+
+    Without a recorded hash or an equal modification time, an equal size is accepted only if the video is missing.
+    """
     if not video.sources:
         return True
     metadata = video.sources[0].metadata
