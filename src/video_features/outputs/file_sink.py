@@ -208,7 +208,10 @@ class FileSink:
         return True
 
     def find_intact(self, name: str, provenance: Provenance) -> tuple[CatalogEntry, SinkResult] | None:
-        """Return a finished, undamaged local output, or None. Unchanged files that were checked before are not opened."""
+        """Return a finished, undamaged local output, or None.
+
+        Unchanged files that were checked before are not opened.
+        """
         if not isinstance(self.root, Path):
             return None
         folder, stem = self._get_folder(name, provenance), name.rpartition("/")[2]
@@ -309,7 +312,7 @@ class FileSink:
     def _list_replaced_files(
         self, paths: OutputPaths, metadata: OutputMetadata, previous: OutputMetadata | None
     ) -> set[str]:
-        """Return the files to remove when an output is rewritten, so that no stale file remains beside the new sidecar."""
+        """Return the files to remove when an output is rewritten, so that no stale file outlives the old sidecar."""
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}
@@ -392,7 +395,7 @@ class FileStaging(Staging):
         return self.write_file(lambda file: file.write(text.encode()))
 
     def forget(self, renamed: Collection[Path]) -> None:
-        """Stop tracking temporary files that now have their final names, so that `close` does not try to remove them."""
+        """Stop tracking temporary files that now have their final names, so that `close` does not remove them."""
         self._paths = [path for path in self._paths if path not in renamed]
 
     def close(self) -> None:

@@ -31,6 +31,6 @@ def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any
 
 
 def is_padded_tencrop(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether the settings match the recipe ucfcrime-i3d-tencrop, which pads the last clip since TENCROP_TAIL_REVISION."""
+    """Whether the settings match ucfcrime-i3d-tencrop, which pads the last clip since TENCROP_TAIL_REVISION."""
     recipe = {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
     return feature == "i3d_resnet50" and all(settings.get(name) == value for name, value in recipe.items())

@@ -171,7 +171,10 @@ class RunLog:
         self._storage.write(name, content)
 
     def _exists_locally(self, name: str) -> bool:
-        """Return whether a local file exists. Always False in object storage, where a check costs as much as a write."""
+        """Return whether a local file exists.
+
+        Always False in object storage, where a check costs as much as a write.
+        """
         return self._is_local and self._storage.size(name) is not None
 
     def list_runs(self) -> list[RunMetadata]:

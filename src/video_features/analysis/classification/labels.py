@@ -482,7 +482,10 @@ def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> s
 
 
 def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
-    """Return (step index, labeled ranges that cover the step). A long step may be split, and then appears repeatedly."""
+    """Return (step index, labeled ranges that cover the step).
+
+    A long step may be split, and then appears repeatedly.
+    """
     starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
     lookup = find_steps(features, TimeRanges(starts, ends))
     covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]

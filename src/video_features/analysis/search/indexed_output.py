@@ -76,7 +76,10 @@ class Chunk:
         return float(_to_weights(self.rows["start"], self.rows["end"]).sum())
 
     def find_unit_vectors(self) -> npt.NDArray[np.bool_]:
-        """Return a mask of the valid embeddings. They have a norm near 1, whereas invalid embeddings are stored as 0."""
+        """Return a mask of the valid embeddings.
+
+        They have a norm near 1, whereas invalid embeddings are stored as 0.
+        """
         vectors = self.center + self.rows["scale"][:, None] * self.rows["residual"]
         return np.linalg.norm(vectors, axis=1) > 0.5
 
@@ -184,7 +187,10 @@ class ListedOutput(IndexedOutput):
 
 
 def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
-    """Yield the quantized embeddings of the outputs in blocks. The outputs must share a cache and an embedding space."""
+    """Yield the quantized embeddings of the outputs in blocks.
+
+    The outputs must share a cache and an embedding space.
+    """
     chunks: list[tuple[int, int]] = []  # the position of the output, and the number of the chunk
     num_rows = 0
     for position, output in enumerate(outputs):

@@ -183,7 +183,10 @@ class ShardedDataset:
             return self.load_by_name(video.entry.name, video.entry.metadata, verify=verify)
 
     def load_by_name(self, name: str, metadata: OutputMetadata, *, verify: bool = False) -> Features:
-        """Read a video from the file that now holds it. Raises OutputError if the output no longer matches `metadata`."""
+        """Read a video from the file that now holds it.
+
+        Raises OutputError if the output no longer matches `metadata`.
+        """
         for _ in range(2):  # retry once, because the video may have been packed since the last listing
             video = self.find(name, metadata.provenance.feature)
             if video is not None and video.entry.has_values_of(metadata):

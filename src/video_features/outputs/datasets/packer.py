@@ -153,7 +153,7 @@ class Packer:
         self._remove_unpacked({file: stat for file, stat in stats.items() if file in already_packed})
 
     def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
-        """Remove the single-video files that were packed, except files that another process has rewritten or claimed."""
+        """Remove the single-video files that were packed, unless another process has rewritten or claimed them."""
         self._schemas = {key: schema for key, schema in self._schemas.items() if key[0] not in stats}
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 

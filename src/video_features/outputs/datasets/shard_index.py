@@ -71,7 +71,10 @@ class ShardEntry:
 
     @property
     def fits_any_schema(self) -> bool:
-        """Whether a user's model returned no time steps. The empty arrays can then take any table's shapes and types."""
+        """Whether a user's model returned no time steps.
+
+        The empty arrays can then take any table's shapes and types.
+        """
         return self.metadata.is_from_own_model and not self.metadata.num_steps
 
     @property

@@ -37,7 +37,10 @@ class Column:
 
 @dataclass(frozen=True)
 class TableSchema:
-    """The types of a shard's feature columns, by array key. Columns that every model has, such as times, are omitted."""
+    """The types of a shard's feature columns, by array key.
+
+    Columns that every model has, such as times, are omitted.
+    """
 
     columns: Mapping[str, Column]
     has_texts: bool
@@ -54,7 +57,10 @@ class TableSchema:
 
     @classmethod
     def promote(cls, schemas: Sequence[TableSchema]) -> TableSchema:
-        """Merge schemas that differ only in dtypes, by promoting each column. The first schema sets the column order."""
+        """Merge schemas that differ only in dtypes, by promoting each column.
+
+        The first schema sets the column order.
+        """
         columns = {}
         for key, first in schemas[0].columns.items():
             variants = {schema.columns[key] for schema in schemas}

@@ -88,8 +88,10 @@ def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) 
     metadata: dict[str, Any] = {"tags": ["video_features"]}
     tables = _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}")
     if tables:
-        quoted_config_name = json.dumps(next(iter(tables)), ensure_ascii=False)
-        loading = f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {quoted_config_name})\n```\n\n```python\n{loading}'
+        config = json.dumps(next(iter(tables)), ensure_ascii=False)
+        loading = (
+            f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {config})\n```\n\n```python\n{loading}'
+        )
         metadata["configs"] = [  # `data_files` are glob patterns
             {"config_name": title, "data_files": [glob.escape(file) for file in files]}
             for title, files in tables.items()

@@ -155,7 +155,7 @@ class SavedOutput(ABC):
         return next((key for key in candidates if get_vector_dim(shapes[key]) > 1), candidates[0])
 
     def count_measured(self, key: str) -> int:
-        """Return the number of time steps, not counting the steps for which a `VideoModel` returned NaN in array `key`."""
+        """Return the number of time steps, without the steps for which a `VideoModel` returned NaN in array `key`."""
         return self.num_steps - len(self._find_unmeasured(key))
 
     def load_measured(self, key: str) -> Features:

@@ -93,7 +93,10 @@ def is_missing(value: Any) -> bool:
 
 
 def parse_cell(text: str) -> str | float | bool | None:
-    """Parse a cell as a number, a boolean or a missing value, or else keep its text. Integers over 64 bits stay text."""
+    """Parse a cell as a number, a boolean or a missing value, or else keep its text.
+
+    Integers over 64 bits stay text.
+    """
     stripped = text.strip()
     if stripped in MISSING_MARKERS:
         return None

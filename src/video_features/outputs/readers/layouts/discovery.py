@@ -301,7 +301,10 @@ def _list_declared_files(folder: CachedFolder, entry: CatalogEntry) -> list[str]
 
 
 def _is_array_file(name: str) -> bool:
-    """Return whether a file holds a single video's arrays. The suffix is not enough: plug-ins may reuse a shard suffix."""
+    """Return whether a file holds a single video's arrays.
+
+    The suffix is not enough: plug-ins may reuse a shard suffix.
+    """
     return not SHARD_NAME_PATTERN.fullmatch(name) and name.endswith(_list_array_suffixes())
 
 

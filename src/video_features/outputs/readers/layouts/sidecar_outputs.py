@@ -88,7 +88,10 @@ class SidecarOutput(CatalogedOutput):
         )
 
     def hash_array_states(self) -> int | None:
-        """Return a hash of the sizes and times of the output's files, except for the sidecar. None in object storage."""
+        """Return a hash of the sizes and times of the output's files, except for the sidecar.
+
+        None in object storage.
+        """
         if self.folder.local_path is None:
             return None
         prefix = self.folder.local_path + os.sep + self.entry.stem

@@ -107,7 +107,7 @@ class OutputListing:
         return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
 
     def find_unchosen(self) -> set[int]:
-        """Return the positions of the outputs that are unused because their video has a preferred output of that model."""
+        """Return the positions of the unused outputs, whose video has a preferred output of that model."""
         if self._unchosen is None:
             unchosen = set()
             for position, groups in self._iter_grouped(self.lookup.list_contested()):
@@ -141,7 +141,10 @@ class OutputListing:
         return self.lookup.list_displaced()
 
     def _iter_grouped(self, positions: Sequence[int]) -> Iterator[tuple[int, _Groups]]:
-        """Yield each position with a `_Groups` in which its video can be looked up. Works in batches, to save memory."""
+        """Yield each position with a `_Groups` in which its video can be looked up.
+
+        Works in batches, to save memory.
+        """
         for start in range(0, len(positions), BATCH_OUTPUTS):
             batch = positions[start : start + BATCH_OUTPUTS]
             groups = self._group_batch(batch)

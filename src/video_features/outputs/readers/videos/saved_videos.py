@@ -91,7 +91,10 @@ class SavedVideo:
 
     @property
     def is_changed(self) -> bool:
-        """Whether the file's content has changed since extraction. If its modification time differs, it is hashed once."""
+        """Whether the file's content has changed since extraction.
+
+        If its modification time differs, it is hashed once.
+        """
         return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
 
     @property
