@@ -2,10 +2,13 @@
 
 `runtimes/model_runner.py` decides whether a run starts in PyTorch, and when it converts the model itself.
 
-After a command, the process extracts one of the run's videos again, without saving anything. For a loaded extractor, it
-gets one batch; a thread would not do, because exporting blocks all other forward passes. Both leave the converted model
-in the cache. If the process fails or is killed, as at the end of a container, the next run converts the model. A
-run that starts while the process is at work waits for it: see `OpenVinoCache.lock_conversion`.
+Converting needs an example input. After a command, the background process extracts one of the run's videos again,
+without saving the features. For an extractor from `load`, the process receives one batch of inputs. (A thread cannot
+replace the process, because exporting a model blocks all other forward passes in the same process.)
+
+The converted model is saved in the cache. If the background process fails or is killed, for example because its
+container stops, the next run converts the model. A run that starts during a conversion waits for the result: see
+`OpenVinoCache.lock_conversion`.
 """
 
 from __future__ import annotations
@@ -36,8 +39,10 @@ from .video_processor import WorkerConfig
 
 log = logging.getLogger(__name__)
 
-NICENESS = 10  # the user's next command goes first
-# The module search path comes first, so that the process imports the same code and plug-ins as the command.
+# A low CPU priority, so that the conversion does not slow down the user's next command.
+NICENESS = 10
+# The script of the background process. It reads the parent's `sys.path` before it unpickles the function to call, so
+# that it imports the same code and plug-ins as the parent.
 PROGRAM = f"""
 import sys
 sys.path = [folder for folder in sys.path if folder]  # without the working directory
@@ -50,19 +55,19 @@ pickle.load(sys.stdin.buffer)()
 
 
 def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
-    """Start converting the models of the extractors that `examples` names, and return at once."""
+    """Start the conversion process without waiting for it. `examples` maps extractor names to example videos."""
     run = RunSettings(show_pred=config.run.show_pred, source_fps=config.run.source_fps)
     _start_process(partial(convert_models, replace(config, run=run), examples))
 
 
 def defer_conversions(extractor: Extractor) -> None:
     """Make a loaded extractor convert its models in a background process, so that its calls never wait."""
-    models = {}
+    runners = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
-        model = owner.vf_get_host(stream).runner
-        if may_defer_conversion(owner.placement(model.device)):
-            models[index] = model
-    if not models:
+        runner = owner.vf_get_host(stream).runner
+        if may_defer_conversion(owner.placement(runner.device)):
+            runners[index] = runner
+    if not runners:
         return
     try:
         pickled = pickle.dumps(extractor)
@@ -70,8 +75,8 @@ def defer_conversions(extractor: Extractor) -> None:
         log.debug("%s is converted in this process, because it cannot be pickled: %s", extractor.name, error)
         return
     importlib.import_module("openvino")  # now, so that no later call waits for the import
-    for index, model in models.items():
-        model.defer_conversions(partial(_start_batch_conversion, pickled, index))
+    for index, runner in runners.items():
+        runner.defer_conversions(partial(_start_batch_conversion, pickled, index))
 
 
 def _list_streams(extractor: Extractor) -> list[tuple[Extractor, Stream]]:
@@ -84,16 +89,21 @@ def _start_batch_conversion(pickled: bytes, stream_index: int, method: str, batc
 
 
 def _start_process(function: Callable[[], None]) -> threading.Event:
-    """Call a function in a process that may outlive this one. The event is set when it has ended, or cannot start."""
+    """Call a function in a detached process, which may outlive the current process.
+
+    Returns an event that is set when the process has exited or has failed to start.
+    """
     has_ended = threading.Event()
     try:
-        with tempfile.TemporaryFile() as file:  # writing to a pipe would wait for the process's imports
+        # With a pipe instead of a file, the write would block until the child had finished its imports.
+        with tempfile.TemporaryFile() as file:
             file.write(pickle.dumps(sys.path) + pickle.dumps(function))
             file.seek(0)
             process = subprocess.Popen(
                 [sys.executable, "-c", PROGRAM],
                 stdin=file,
-                stdout=subprocess.DEVNULL,  # a pipeline or a CI step must not wait for it
+                # If the child inherited our output, a shell pipeline or a CI step would wait for it to exit.
+                stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 start_new_session=True,
                 creationflags=getattr(subprocess, "DETACHED_PROCESS", 0),  # Windows

@@ -50,8 +50,10 @@ def convert(
     """Convert the finished outputs in a folder to another format, and yield an outcome for each.
 
     Conversions are resumable: outputs that are already converted are skipped. An output that cannot be read or written,
-    or does not match its checksum, fails without stopping the others. The copy follows videos that have moved, and
-    keeps the former names of renamed ones. Segment exports list a renamed video once.
+    or does not match its checksum, fails without stopping the others.
+
+    If a video's recorded path has changed since the last conversion, the path in the copy is updated. Outputs that are
+    saved under a video's former name are converted too, but an export of segments lists each video only once.
 
     Examples:
         ```python
@@ -64,7 +66,7 @@ def convert(
             Outputs of the reference tool, v-iashin/video_features, are supported.
         format: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pt" or "pickle". Shots and speech can
             be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
-            ("edl", "otio"). Tables and timelines that `convert` wrote are rewritten, and others are kept.
+            ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
         overwrite: Replace outputs in `output` that come from other settings or another video, and other subtitles.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
@@ -77,7 +79,8 @@ def convert(
     check_not_empty(Setting("folder"), fspath(folder))
     check_not_empty(Setting("output"), fspath(output))
     source, target = parse_location(folder), parse_location(output)
-    # Parquet, and a plug-in with the name of a segment format, hold features unless `per` asks for segments.
+    # Some names, such as "parquet", are both a feature format and a segment format. They mean the feature format unless
+    # `per` is given.
     is_export = per is not None or (format in SEGMENT_FORMATS and f"save_{format}" not in list_format_names())
     if _is_inside(target, source) or (_is_inside(source, target) and not is_export):
         raise SettingsError(
@@ -119,11 +122,11 @@ def _is_inside(inner: Location, outer: Location) -> bool:
 
 
 def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
-    """Convert each output. For a dataset format, one packer per model packs the copies into shards meanwhile."""
+    """Convert each output. For a dataset format such as Parquet, also pack the copies into shards in the background."""
     packers: dict[str, BackgroundPacker | None] = {}
     try:
         for output in outputs:
-            # This reads no arrays.
+            # The empty defaults are for metadata that lacks these two keys. No arrays are read here.
             metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})
             outcome = _convert_output(output, metadata, sink, run.overwrite).with_name(output.name)
             model = metadata.provenance.model_label
@@ -155,9 +158,11 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
                 reason += "; updated the path and the modification time of the video"
             sink.update_source(output.name, metadata.provenance, metadata.source)
             action = decide_by_name(sink, output.name, metadata.provenance, metadata.source)
+        # The sink already has an up-to-date copy.
         if action.output is not None:
             return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)
-        features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
+        # Verify the original, or else damaged data would get a new, valid checksum in the copy.
+        features = output.load(verify=True)
         if isinstance(sink, DatasetSink):
             step_shapes = [
                 None if is_flow(shape, metadata.provenance.settings) else shape[1:]

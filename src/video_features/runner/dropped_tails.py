@@ -1,4 +1,4 @@
-"""The warning of a run in which much of the footage follows the last full clip of its video, and is not embedded."""
+"""Warns if much of a run's footage has no embedding, because the ends of its videos do not fill a whole clip."""
 
 from __future__ import annotations
 

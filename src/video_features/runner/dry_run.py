@@ -54,8 +54,8 @@ FileShapes = dict[str, dict[str, tuple[int, ...]]]  # {path: {array name: shape}
 class Plan:
     """What extracting one video would produce.
 
-    The dicts are keyed by feature, or by the given names if a feature has several models. The given name always works
-    as an index: `shapes["siglip"]`.
+    The dicts are keyed by feature, such as "hf_image". If several models of one feature are planned, their keys are the
+    names that were passed to `plan`. A name that was passed always works for look-ups too: `shapes["siglip"]`.
 
     Attributes:
         location: The video's path or URL, with the time range of a segment.
@@ -71,7 +71,7 @@ class Plan:
         reasons: For each feature that would fail, the reason.
         not_applicable: For each feature whose video or audio track is missing, the reason. If that applies to all
             features, they are in `reasons` instead.
-        change: With an output folder, what has happened to the video since then, as in `Outcome.change`.
+        change: What has happened to the video since its outputs were saved, as in `Outcome.change`.
         actions: What a run would do about each feature: "extract", "skip", "update the path", "copy" (the outputs of
             an identical file) or "fail". Of several new files that are identical, a run extracts only the first.
         explanations: The reason for each action.
@@ -99,7 +99,7 @@ class Plan:
 
 
 def describe_plan(plan: Plan, get_feature: Callable[[str], str], *, with_actions: bool) -> Iterator[str]:
-    """Yield the lines about a video and its outputs. `get_feature` takes a key of the plan's dicts."""
+    """Yield the printed lines of a plan. `get_feature` maps a key of the plan's dicts to the name of its feature."""
     if plan.frames or plan.sound_seconds or plan.shapes:
         yield _describe_video(plan)
     for name in plan.shapes:
@@ -160,7 +160,7 @@ def plan_videos(request: Request) -> Iterator[Plan]:
 
 
 def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
-    """Rename the keys of a plan's dicts by {extractor name: new key}. The names remain valid as aliases."""
+    """Rename the keys of a plan's dicts. `keys` maps old keys to new keys, and the old keys still work for look-ups."""
     changes: dict[str, Any] = {}
     for attribute in ("frames", "sound_seconds", "shapes", "reasons", "not_applicable", "actions", "explanations"):
         items = {keys.get(name, name): value for name, value in getattr(plan, attribute).items()}
@@ -211,23 +211,24 @@ class DryRun:
             yield plan
 
     def _plan_task(self, task: Task) -> Plan:
-        """Combine the update decision with what the video's header says."""
+        """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
         self._mixed_settings.add(decision)
         plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
-        settled = self._folder.decider.to_outcomes(decision)
-        reasons, written, changes = {}, [], []
+        known_outcomes = self._folder.decider.to_outcomes(decision)
+        reasons, names_to_write, changes = {}, [], []
         for name, action in decision.actions.items():
             if action.verb is Verb.EXTRACT and name not in plan.shapes:  # it fails, or does not apply
                 if name in plan.reasons:
                     reasons[name] = plan.reasons[name]
                 continue
             if action.verb is Verb.CONFLICT:
-                reasons[name] = settled[name].reason
+                reasons[name] = known_outcomes[name].reason
             elif action.writes:
-                written.append(name)
+                names_to_write.append(name)
             changes.append(decision.get_change(name))
-        self._folder.apply(decision, written)
+        # Simulate the writes in memory, because they affect the decisions about later videos.
+        self._folder.apply(decision, names_to_write)
         return replace(
             plan,
             reasons=reasons,
@@ -237,7 +238,11 @@ class DryRun:
         )
 
     def find_gone_videos(self) -> tuple[list[str], int, int]:
-        """After `iter_plans`, return what `prune` would remove, and how many videos would be missing and pruned."""
+        """Report the videos that have outputs but no longer exist. Call this after `iter_plans`.
+
+        Returns a description of each removal that `prune` would make, the number of missing videos whose outputs would
+        remain, and the number of videos whose outputs would be removed.
+        """
         if not self.has_outputs:
             return [], 0, 0
         index = self._folder.open_index()
@@ -287,7 +292,7 @@ def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recip
 
 
 def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSettings) -> dict[str, Features]:
-    """Return a video's shots and speech, by feature, as far as they are in the output folder."""
+    """Load a video's saved `shots` and `speech` outputs, keyed by feature. Outputs that are not saved are omitted."""
     outputs = {}
     for extractor in extractors:
         feature = extractor.feature
@@ -303,15 +308,17 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
     files = {}
     for file in recipe.files:
         if all(map(plan.shapes.get, file.features)):
-            name = f"{recipe.name}/{file.path.format(video=output_name, crop='N')}"
-            path = name if root is None else str(join_location(root, name))
+            relative_path = f"{recipe.name}/{file.path.format(video=output_name, crop='N')}"
+            path = relative_path if root is None else str(join_location(root, relative_path))
             try:
                 shapes = {name: array.shape(plan.shapes) for name, array in file.arrays.items()}
             except ValueError as error:
                 log.warning("%s: %s; no file would be written", path, error)
                 continue
+            # In a file that all videos share, the array names contain the video's name.
             if file.is_shared:
                 shapes = {name.format(video=output_name): shape for name, shape in shapes.items()}
+            # Each crop gets its own file, so the crop axis (axis 1) is dropped.
             if file.has_crops:
                 shapes = {name: (shape[0], *shape[2:]) for name, shape in shapes.items()}
             files[path] = shapes
@@ -321,7 +328,10 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
 def _plan_source(
     location: str, source: MediaSource, extractors: list[Extractor], segmenting_outputs: dict[str, Features]
 ) -> Plan:
-    """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
+    """Predict each extractor's output shapes from the video's header.
+
+    `segmenting_outputs` has the video's saved `shots` and `speech` outputs, which some extractors use as segments.
+    """
     first_frames = FirstFrames(source)
     plan = Plan(location)
     for extractor in extractors:
@@ -337,7 +347,8 @@ def _plan_source(
             plan.not_applicable[name] = failure_reason(error, location)
         except (MediaError, SettingsError) as error:  # a model may reject this frame size
             plan.reasons[name] = failure_reason(error, location)
-    if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
+    # If no feature applies to the file, the file counts as failed.
+    if len(plan.not_applicable) == len(extractors):
         reasons: dict[str, str] = {
             name: to_message(reason, hints=[NotApplicableError.HINT]) for name, reason in plan.not_applicable.items()
         }

@@ -1,4 +1,4 @@
-"""What follows the last video of a run: pruning, the files of a recipe, and converting the models."""
+"""The steps after a run's last video: pruning outputs, writing a recipe's files and converting models to OpenVINO."""
 
 from __future__ import annotations
 
@@ -44,7 +44,8 @@ def write_recipe_files(prepared: PreparedRun) -> None:
 def count_missing_videos(prepared: PreparedRun) -> int | None:
     """Count the videos that have outputs of the run's features but are gone. Returns None if they are not counted.
 
-    Counting lists all outputs, which is too expensive for a single video, or for a list saved in object storage.
+    Counting has to list all outputs. It is therefore done only if the inputs include a folder, or if the run has
+    several videos and a local output folder.
     """
     if prepared.root is None:
         return None
@@ -60,10 +61,10 @@ def count_missing_videos(prepared: PreparedRun) -> int | None:
 
 
 def convert_in_background(prepared: PreparedRun, extracted: Mapping[str, Outcome]) -> None:
-    """After a first run that was too short to convert its models, let another process do so for the next run.
+    """Convert models to OpenVINO in a background process, if this run was too short to convert them itself.
 
     Args:
-        extracted: By extractor name, the outcome of a video that it has extracted, to serve as an example input.
+        extracted: Maps each extractor's name to the outcome of one extracted video, which serves as the example input.
     """
     examples = {}
     for name, outcome in extracted.items():

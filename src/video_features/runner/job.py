@@ -93,7 +93,8 @@ class Job:
         is_writable = write_error is None
         storage = prepared.decider.sink.storage
         claims = None
-        # A streamed list has a single scheduler, which assigns the videos to its workers, so it needs no claims.
+        # Claims keep several jobs from extracting the same video. A run that streams its video list needs no claims,
+        # because a single scheduler assigns all videos to the workers.
         if storage is not None and not run.streams_list:
             claims = storage.open_claims(run.claim_seconds)
         executor = choose_executor(prepared.worker_config, prepared.processor, observer)
@@ -122,7 +123,9 @@ class Job:
                 stack.callback(packer.close)
             for outcome in scheduler.outcomes(self.prepared.inputs.iter_tasks()):
                 self._has_outcomes = True
-                if must_save_settings and outcome.error != OutputError.__name__:  # a refused run changes nothing
+                # An OutputError may mean that the folder has outputs with other settings. A run that gets only such
+                # errors must leave the saved settings unchanged.
+                if must_save_settings and outcome.error != OutputError.__name__:
                     must_save_settings = False
                     save_settings(self.prepared)
                 if run.on_extraction == "print" and outcome.features:
@@ -141,20 +144,25 @@ class Job:
         if has_streamed_whole_list and prepared.run_log is not None and is_writable:
             prepared.run_log.register_end(scheduler.num_ended)
         if prepared.inputs.has_unlisted_members:
-            register_run(prepared, replaces=True)  # now with the videos of its archives
+            # The videos inside the archives are known by now, so register the complete list.
+            register_run(prepared, replaces=True)
         if run.prune:
             self.num_pruned = prune_outputs(prepared)
         if self._has_outcomes:
             write_recipe_files(prepared)
         is_alone = not run.shard and not scheduler.shares_folder
         notices.finish(is_alone=is_alone)
-        if is_alone and scheduler.has_local_videos:  # with many jobs, each job would list the videos of all jobs
+        # If several jobs share the folder, skip the count: every job would have to list the outputs of all jobs.
+        if is_alone and scheduler.has_local_videos:
             self.num_missing = count_missing_videos(prepared)
 
 
 @contextmanager
 def _ignoring_model_state(request: Request) -> Iterator[None]:
-    """Keep what the block leaves in the globals of users' models from counting as a change in the next run."""
+    """Ignore changes that users' models make to their global variables while the block runs.
+
+    Globals are part of a model's digest, so the next run would otherwise conclude that the model has changed.
+    """
     with ExitStack() as stack:
         for feature in map(request.get_feature, request.features):
             if isinstance(feature, CustomFeature) and feature.identity.rehash is not None:

@@ -18,7 +18,7 @@ from .run_counter import RunCounter
 
 @dataclass(frozen=True)
 class RunSummary:
-    """What `Run.run` returns. It prints the summary of the command.
+    """The result of `Run.run`. Printing it shows the same summary as the command line does.
 
     Attributes:
         done: The number of outputs that were computed. Each feature of each video counts as one.
@@ -26,8 +26,8 @@ class RunSummary:
         failed: The number of outputs that failed.
         not_applicable: The number of outputs whose video lacks the frames or the audio for the feature.
         failures: The outcomes that failed, each with its `location` and `reason`.
-        features: Without `output`, the features of each outcome that `run` has done. Saved features are not kept in
-            memory.
+        features: The features that `run` has computed, if no `output` folder was given. Otherwise the list is empty,
+            because saved features are not kept in memory.
         text: The printed summary.
     """
 
@@ -60,11 +60,13 @@ class Run(Generator[Outcome, None, None]):
         spellings: Mapping[str, str] = ALIASES,
     ) -> None:
         self._name = name
-        self._start = start  # takes whether to show progress
+        # Starts the work. Its argument says whether to show progress.
+        self._start = start
         self._root = root
         self._num_features = num_features
         self._progress = progress
-        self._spellings = spellings  # of the caller's keywords, for the reasons of outcomes
+        # How the caller spelled each keyword, so that error messages can use the same spelling.
+        self._spellings = spellings
         self._state: Literal["not started", "started", "stopped", "finished"] = "not started"
         self._outcomes: Iterator[Outcome] = iter(())
         self._counter = self._create_counter()
@@ -89,14 +91,15 @@ class Run(Generator[Outcome, None, None]):
             message += f": {self._name}(…) is lazy; iterate over its outcomes, and use outcome.{name}"
         raise AttributeError(message)
 
-    if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+    # Hidden from type checkers, which accept any misspelled attribute on a class with `__getattr__`.
+    if not TYPE_CHECKING:
         __getattr__ = _explain_missing_attribute
 
     def run(self, *, progress: bool = True) -> RunSummary:
         """Do the work that is left, and summarize the whole run. A video that fails raises no exception.
 
         Args:
-            progress: Whether to report progress on standard error. A run that has started keeps its own choice.
+            progress: Whether to report progress on standard error. Ignored if iteration has already started.
 
         Raises:
             RuntimeError: The run was closed or interrupted before.
@@ -128,10 +131,12 @@ class Run(Generator[Outcome, None, None]):
             self._end("stopped")
             raise
         self._counter.add(outcome)
+        # Render the structured messages in these two fields as plain strings.
         make_plain(outcome, "reason", "warnings", spellings=self._spellings)
         if outcome.status == "failed":
             self._failures.append(outcome)
-        if outcome.warnings and outcome.features is not None:  # saved features are read back without them
+        # Features that were read back from disk lack the warnings of the extraction, so attach the warnings.
+        if outcome.warnings and outcome.features is not None:
             outcome = replace(outcome, features=outcome.features.with_warnings(outcome.warnings))
         return outcome
 
@@ -148,7 +153,8 @@ class Run(Generator[Outcome, None, None]):
         self._state = state
         self._finalizer.detach()
         self._outcomes = iter(())
-        del self._start  # it holds the models, and a notebook keeps the result of every cell
+        # Free the models that `_start` references: a notebook keeps the result of every cell alive.
+        del self._start
 
     def _create_counter(self) -> RunCounter:
         return RunCounter(None, self._num_features, time.monotonic(), self._root)

@@ -1,7 +1,8 @@
 """Lets a run take extractors from `load` in place of feature names.
 
-The run builds its own extractor from the same settings, as it would for the name, so the two calls have the same
-outputs and resume each other. In this process, it then borrows the loaded models. Workers load the models again.
+The run builds a new extractor with the settings of the loaded extractor. Passing an extractor therefore gives the same
+outputs as passing its name and settings, and either call can resume the other. In the calling process, the new
+extractor reuses the models that are already in memory. Worker processes load their own copies.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from ..storage.paths.locations import absolute_path
 
 @dataclass(frozen=True)
 class LoadedExtractor:
-    """An extractor that was passed to `extract`, `plan` or `embed_text`, and how `load` has created it."""
+    """An extractor that was passed to `extract`, `plan` or `embed_text`, with the arguments of its `load` call."""
 
     extractor: Extractor
     arguments: LoadArguments
@@ -38,18 +39,19 @@ class LoadedExtractor:
     def check_settings(
         self, name: str, values: Mapping[str, Any], *, run_names: Collection[str], unloaded: Sequence[str]
     ) -> None:
-        """Raise SettingsError unless the keywords that apply to this extractor only repeat its settings.
+        """Raise SettingsError if a keyword in `values` is unknown or differs from the loaded extractor's setting.
 
         Args:
             run_names: The settings of a run, to suggest for a misspelled keyword.
-            unloaded: The run's other features, for which a keyword may be meant.
+            unloaded: The run's features that were given by name. The error suggests applying the keyword to the first.
         """
         cls: type = type(self.settings)
         known = get_setting_names(cls)
         for setting, value in values.items():
             if setting not in known:
                 raise SettingsError(unknown_setting_message(name, setting, [*known, *run_names], PYTHON_ADVICE, see=""))
-            if setting.partition(".")[0] == "weights":  # the same path may be another file by now
+            # Even the same weights path is refused, because the file may have been replaced since `load`.
+            if setting.partition(".")[0] == "weights":
                 raise _conflict_error(name, Setting(setting))
             parsed = coerce(Setting(setting), value, get_type_hints(cls)[setting])
             if setting == "segments" and _is_same_file(parsed, getattr(self.settings, setting)):
@@ -59,7 +61,10 @@ class LoadedExtractor:
                 raise _conflict_error(name, Setting(setting, parsed), *others)
 
     def lend_models(self, built: Extractor) -> None:
-        """Give the run's extractor the loaded models. Raises SettingsError if it would compute something else."""
+        """Share the loaded models with `built`, the extractor that the run has created from the same settings.
+
+        Raises SettingsError if the two extractors would compute different features.
+        """
         if self.arguments.fingerprint not in (None, built.provenance().get_fingerprint()):
             if built.segmenter is None:
                 raise SettingsError(
@@ -77,9 +82,9 @@ class LoadedExtractor:
 
 
 def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, LoadedExtractor]]:
-    """Return the models with a name in place of each extractor, and the extractors by these names.
+    """Replace each extractor in `models` with a name. Returns the new list, and a dict from name to extractor.
 
-    Extractors of one feature are named after their models, as in `extract(videos, ["ViT-B/32", "RN50"])`.
+    Several extractors of the same feature are named after their models, such as "ViT-B/32" and "RN50" for `clip`.
     """
     items = list(models)
     counts = Counter(item.name if isinstance(item, Extractor) else item for item in items if _has_name(item))
@@ -114,27 +119,30 @@ def _has_name(model: object) -> bool:
 def add_run_settings(
     keywords: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor], *, has_other_features: bool
 ) -> dict[str, Any]:
-    """Add the extractors' `device`, `show_pred` and `recipe`, which belong to a whole run, to its keywords.
+    """Return `keywords` plus the `device`, `show_pred` and `recipe` with which the extractors were loaded.
+
+    A run has only one value for each of these settings.
 
     Raises:
         SettingsError: The keywords or the extractors disagree.
     """
     settings = dict(keywords)
-    by_setting: dict[str, dict[str, Any]] = {
-        "show_pred": {name: one.arguments.show_pred for name, one in loaded.items()}
+    loaded_values: dict[str, dict[str, Any]] = {
+        "show_pred": {name: entry.arguments.show_pred for name, entry in loaded.items()}
     }
     if settings.get("show_pred") is not None:
         settings["show_pred"] = coerce(Setting("show_pred"), settings["show_pred"], bool)
-    if settings.get("devices") is None and settings.get("engine") != "ray":  # these choose the workers' devices
-        by_setting["device"] = {name: str(one.extractor.vf_device) for name, one in loaded.items()}
+    # With `devices` or Ray, workers load their own models, so the devices of the loaded extractors do not matter.
+    if settings.get("devices") is None and settings.get("engine") != "ray":
+        loaded_values["device"] = {name: str(entry.extractor.vf_device) for name, entry in loaded.items()}
         if settings.get("device") is not None:
             settings["device"] = str(choose_device(coerce(Setting("device"), settings["device"], str)))
-    for setting, values in by_setting.items():
+    for setting, values in loaded_values.items():
         first_name, value = _get_common_value(setting, values)
         if settings.get(setting) not in (None, value):
             raise _conflict_error(first_name, Setting(setting, settings[setting]))
         settings[setting] = value
-    recipes = {one.arguments.recipe for one in loaded.values()}
+    recipes = {entry.arguments.recipe for entry in loaded.values()}
     if len(recipes) == 1 and not has_other_features:
         settings.setdefault("recipe", recipes.pop())
     return settings

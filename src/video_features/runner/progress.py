@@ -25,7 +25,8 @@ from .engines.base import Observer
 
 BAR_DELAY_SECONDS, BAR_INTERVAL_SECONDS = 0.3, 0.1  # a run that skips every video ends before the bar appears
 LINE_DELAY_SECONDS, LINE_INTERVAL_SECONDS = 10.0, 30.0
-LONG_RUN_SECONDS = 60.0  # of decoding
+# After decoding for this long, a run calls `on_long_run`.
+LONG_RUN_SECONDS = 60.0
 FULL_TEXT_COLUMNS = 100  # narrower terminals get a shorter text
 MAX_NAME_CHARS, MIN_NAME_CHARS = 32, 8
 
@@ -39,9 +40,9 @@ class _VideoProgress(NamedTuple):
 class ProgressObserver(Observer):
     """Displays the progress of a run.
 
-    The elapsed time counts from the start of the run. Speed and remaining time exclude model loading and skipped
-    videos, which tqdm's own estimates cannot do, so tqdm only draws the bar. The remaining time includes the pace of
-    other jobs on the same folder.
+    The elapsed time counts from the start of the run. The speed and the remaining time exclude model loading and
+    skipped videos. tqdm cannot exclude them, so this class computes the estimates and tqdm only draws the bar. Videos
+    that other jobs finish in the same output folder count as progress when the remaining time is estimated.
 
     Args:
         total: The number of videos, if known.
@@ -62,8 +63,10 @@ class ProgressObserver(Observer):
         self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
         self._num_ended = self._num_skipped = 0
         self._position = 0.0  # in videos, including fractions of the videos in progress
-        self._ended_seconds = 0.0  # of the videos that have ended
-        self._video_seconds = 0.0  # finished seconds of all videos
+        # The total duration of the finished videos.
+        self._ended_seconds = 0.0
+        # The seconds of video processed so far, including the videos in progress.
+        self._video_seconds = 0.0
         self._bar_class = _choose_bar_class()
         self._bar: Any = None
         delay = BAR_DELAY_SECONDS if self._bar_class else LINE_DELAY_SECONDS
@@ -84,6 +87,7 @@ class ProgressObserver(Observer):
         if self._on_long_run is not None and time.monotonic() - self._decoding_since >= LONG_RUN_SECONDS:
             self._on_long_run()
             self._on_long_run = None
+        # Remove the entry first, so that the updated entry moves to the end of the dict.
         self._videos.pop(worker, None)
         self._videos[worker] = _VideoProgress(task.location, seconds, length)
         self._update()
@@ -103,7 +107,8 @@ class ProgressObserver(Observer):
         self._update()
 
     def done_elsewhere(self) -> None:
-        self._num_skipped -= 1  # it counts toward the speed at which the list gets done
+        # Another job has just extracted the video. Count it as extracted when estimating the remaining time.
+        self._num_skipped -= 1
 
     def close(self) -> None:
         if self._bar is not None:
@@ -136,10 +141,11 @@ class ProgressObserver(Observer):
             total = None if fraction is None else 1.0
             self._bar = bar_class(total=total, leave=False, dynamic_ncols=True, bar_format="{desc}")
         max_columns = None
-        if isinstance(self._bar.ncols, int) and self._bar.ncols < FULL_TEXT_COLUMNS:  # no int in a notebook
+        # In a notebook, `ncols` is not an integer.
+        if isinstance(self._bar.ncols, int) and self._bar.ncols < FULL_TEXT_COLUMNS:
             max_columns = self._bar.ncols - len(f"{label}: 100%|██████████| ")
         text = self._format_text(now, max_columns)
-        # A notebook places its widget at the literal `{bar}`, which on a terminal would fill the rest of the line.
+        # A notebook needs exactly `{bar}` to place its widget. On a terminal, limit the bar to 10 columns.
         bar = "{bar:10}" if bar_class is tqdm else "{bar}"
         meter = "" if fraction is None else f"{{percentage:3.0f}}%|{bar}| "
         self._bar.bar_format = f"{_escape_braces(label)}: {meter}{_escape_braces(text)}"
@@ -149,7 +155,8 @@ class ProgressObserver(Observer):
     def _format_timing(self, now: float, *, is_short: bool) -> str:
         """Return the elapsed time, the remaining time and the speed: `00:40<01:40, ×3.9 real time`."""
         working_seconds = 0.0 if self._decoding_since is None else now - self._decoding_since
-        has_estimate = working_seconds >= 1 and self._video_seconds >= 1  # any sooner, it would be erratic
+        # Estimates from less than a second of data would be erratic.
+        has_estimate = working_seconds >= 1 and self._video_seconds >= 1
         timing = tqdm.format_interval(now - self._started_at)
         if self._total is not None:
             extracted = self._position - self._num_skipped

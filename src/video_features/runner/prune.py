@@ -1,4 +1,4 @@
-"""Checks that a run can prune, and carries out the removals of the update decision."""
+"""Implements `--prune`, which removes the outputs of videos that no longer exist."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> 
 
 
 def check_folders_have_videos(folders: Sequence[Location], videos: Sequence[Video]) -> None:
-    """Raise SettingsError for a folder without videos, which is how an unmounted disk looks."""
+    """Raise SettingsError if an input folder has no videos, because it may be the mount point of an unmounted disk."""
     for folder in folders:
         inside = (video for video in videos if relative_parent(folder, video.path) is not None)
         if all(absolute_path(video.path) == folder for video in inside):
@@ -47,7 +47,7 @@ def check_folders_have_videos(folders: Sequence[Location], videos: Sequence[Vide
 
 
 def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSettings) -> list[Removal]:
-    """Carry out the removals that still hold, log them, and return them. Raises OutputError."""
+    """Remove the outputs of videos that are still gone, and return the removals that were made. Raises OutputError."""
     assert run.output_path is not None
     storage = open_storage(run.output_path)
     by_dataset = defaultdict[tuple[DatasetFormat, str], list[tuple[Removal, DatasetOutput]]](list)
@@ -56,7 +56,8 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
         claims = storage.open_claims(run.claim_seconds)
         if claims is not None:
             stack.callback(claims.close)
-        # Remove a video's former names first. After an interruption, a leftover name would count as its current name.
+        # Remove the outputs under a video's former names first. If only these outputs survived an interruption, a
+        # former name would be mistaken for the video's current name.
         for removal in sorted(removals, key=lambda removal: not removal.source.is_former):
             if not _has_intact_replacements(removal) or not scope.is_gone(removal.gone):
                 continue
@@ -83,12 +84,16 @@ def _has_intact_replacements(removal: Removal) -> bool:
     finally:
         for output in removal.replacements:
             if isinstance(output, DatasetOutput):
-                output.dataset.shards.close()  # on Windows, another job could not replace it after this run
+                # On Windows, an open shard would keep other jobs from replacing the file.
+                output.dataset.shards.close()
     return True
 
 
 def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None) -> None:
-    """Remove an output's files under a claim. The sidecar goes last, so that an interrupted removal can resume."""
+    """Claim an output, so that no other job writes it, and remove its files.
+
+    The sidecar file is removed last, so that the next run can find the output and complete an interrupted removal.
+    """
     folder, sidecar = output.folder, output.folder.path(output.sidecar_name)
     with ExitStack() as stack:
         if claims is not None:
@@ -97,11 +102,13 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
                 return
             stack.enter_context(claim)
         current = read_sidecar(CachedFolder(storage, folder.name), output.sidecar_name)
-        if current is None or current.to_metadata().source != output.stored_metadata.source:  # just replaced
+        # Another process may have removed or replaced the output since the folder was listed.
+        if current is None or current.to_metadata().source != output.stored_metadata.source:
             return
         for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):
             paths = [path for path in map(folder.path, names) if not is_foreign_bundle(storage, path)]
             storage.remove(paths)
+            # Where it is cheap to do so, confirm that the files are gone.
             if storage.has_fast_size:
                 kept = [path for path in paths if storage.size(path) is not None]
                 if kept:
@@ -116,5 +123,6 @@ def _remove_from_dataset(
     with folder_lock(sink.storage, folder, claim_seconds, blocking=True) as is_acquired:
         if not is_acquired:
             raise OutputError(f"{folder}: another run is packing these videos; prune again when it has finished")
-        entries = [output.video.entry for removal, output in items if scope.is_gone(removal.gone)]  # after the wait
+        # Check again: a video may have come back while this process waited for the lock.
+        entries = [output.video.entry for removal, output in items if scope.is_gone(removal.gone)]
         Packer(sink.get_dataset(provenance), provenance.feature).drop(entries)

@@ -1,4 +1,4 @@
-"""`Request`: the validated form that both CLIs, config files, recipes and the Python API all produce."""
+"""`Request`: the validated description of a run, from a command line, a config file, a recipe or the Python API."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RUN_SETTING_NAMES = {field.name for field in fields(RunSettings)}
-# Which features get these depends on their other settings, so they are distributed last.
+# These settings are assigned to features last, because a feature's other settings decide whether they apply to it.
 DEPENDENT_SETTINGS = ("sampling", "token_grid")
 RATE_SETTINGS = {"extraction_fps", "frame_step"}
 
@@ -47,9 +47,9 @@ class Request:
         features: The settings of each extractor, by its name: the feature or the model, as the user wrote it.
         videos: The inputs, in any form that `extract` accepts.
         list_file: The file that `videos` was read from, if any.
-        feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}, and each
-            `CustomFeature`.
-        given_settings: The names that the user, a config or the recipe has set, such as `clip.batch_size`.
+        feature_by_name: Maps extractor names to features, such as {"siglip": "hf_image"}. A name that is itself a
+            feature is omitted, unless the feature is a user's model (`CustomFeature`).
+        given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.
         loaded: The extractors that the caller has passed in place of a name, by name.
     """
 
@@ -73,10 +73,10 @@ class Request:
         """Parse untyped settings, and distribute them to the run and the features.
 
         Args:
-            features: One or more features, or models that stand for them. By default, the recipe's features.
+            features: One or more feature names or model names. By default, the recipe's features.
             settings: `setting: value` for the run or for all features; `name.setting: value` or
                 `name: {setting: value}` for one feature. Values may be strings, as on a command line.
-            loaded: The extractors that some of `features` stand for. They keep their own settings.
+            loaded: Extractors from `load`, keyed by their names in `features`. They keep their own settings.
 
         Raises:
             SettingsError: A name is unknown, a value is invalid, or no feature is given.
@@ -94,12 +94,14 @@ class Request:
         }
         if recipe is not None:
             # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
-            source = to_absolute_recipe(settings["recipe"])
-            is_applied = all(name in loaded and loaded[name].arguments.recipe == source for name in selections)
-            settings = _apply_recipe(recipe, selections, settings, only_to_run=is_applied)
+            recipe_source = to_absolute_recipe(settings["recipe"])
+            was_applied_by_load = all(
+                name in loaded and loaded[name].arguments.recipe == recipe_source for name in selections
+            )
+            settings = _apply_recipe(recipe, selections, settings, only_to_run=was_applied_by_load)
         settings = resolve_settings(selections, settings)
         _check_model_is_used(selections, settings)
-        run, by_name = _split_settings(selections, settings, loaded)
+        run, settings_by_name = _split_settings(selections, settings, loaded)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
         feature_by_name = {
@@ -111,7 +113,7 @@ class Request:
         for name, extractor in loaded.items():
             given.update(f"{name}.{setting}" for setting in extractor.arguments.given_settings)
         request = cls(
-            by_name,
+            settings_by_name,
             run,
             videos,
             recipe,
@@ -126,7 +128,10 @@ class Request:
         return self.feature_by_name.get(name, name)
 
     def get_stored_key(self, name: str) -> str:
-        """Return an extractor's key in a `Plan` or a saved config: its feature if that is unique, or else its name."""
+        """Return an extractor's key in a `Plan` or a saved config.
+
+        The key is the extractor's feature. If several extractors share that feature, the key is the extractor's name.
+        """
         features = [self.get_feature(other) for other in self.features]
         return name if features.count(self.get_feature(name)) > 1 else str(self.get_feature(name))
 
@@ -139,7 +144,7 @@ class Request:
 
     @property
     def uses_columns(self) -> bool:
-        """Whether a model may read the other cells of a video's row."""
+        """Whether any model may read extra columns of the table that lists the videos."""
         families = [family(self.get_feature(name)) for name in self.features]
         return any(getattr(cls, "vf_uses_columns", False) for cls in families)  # legacy plug-ins lack the attribute
 
@@ -191,7 +196,10 @@ class Request:
 def _apply_recipe(
     recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any], *, only_to_run: bool
 ) -> dict[str, Any]:
-    """Return the recipe's settings, overridden by the given ones."""
+    """Return the recipe's settings, overridden by the given ones.
+
+    With `only_to_run`, only the recipe's run settings are used, and its feature settings are ignored.
+    """
     features = {}  # by the name that the recipe uses
     for name, selection in selections.items():
         key = name if name in recipe.features else selection.feature
@@ -212,7 +220,7 @@ def _apply_recipe(
 def _drop_replaced(
     recipe: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str], classes: Sequence[type[Any]]
 ) -> dict[str, Any]:
-    """Return a recipe's settings, except any that a given setting replaces, as `every` replaces `step_size`."""
+    """Drop the recipe's settings for which the user has given an alternative, such as `step_size` for `every`."""
     kept = dict(recipe)
     for given_name, value in given.items():
         given_owner, given_setting = split_setting_name(given_name, prefixes)
@@ -226,7 +234,7 @@ def _drop_replaced(
 
 
 def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
-    """Raise SettingsError for `siglip,dinov2 --model NAME`, which does not say whose model to replace."""
+    """Raise SettingsError if it is unclear which model `--model` replaces, as in `siglip,dinov2 --model NAME`."""
     model = settings.get("model_name")
     owners = {
         name: selection
@@ -244,8 +252,8 @@ def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[
 def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str]) -> dict[str, Any]:
     """Override the settings of a config file or recipe with the user's settings.
 
-    `batch_size` also overrides `r21d.batch_size`, and `weights` overrides `weights.rgb`. `prefixes` has the names of
-    all features, and of the run's extractors.
+    A given `batch_size` also overrides `r21d.batch_size`, and `weights` overrides `weights.rgb`. `prefixes` lists the
+    feature and extractor names that may precede a setting, such as `r21d`.
     """
 
     def overrides(given_name: str, base_name: str) -> bool:
@@ -278,12 +286,14 @@ def check_setting_name(
     """
     owner, setting = split_setting_name(name, known)
     allowed = known.get(owner, ())
+    # The name has no feature prefix, so it may be a setting of any feature or of the run.
     if not allowed:
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
     if known and setting not in allowed:
         message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
-        # Not every alias is a key, so a suggestion keeps its own name.
+        # Show the unknown key as the user wrote it. Suggested settings keep their canonical names, because some aliases
+        # are not valid in a config file.
         spellings = {name: written for name, written in find_spellings(written_keys).items() if name == setting}
         raise SettingsError(f"{where}: {render(message, ConfigKeys(spellings))}")
 
@@ -293,25 +303,25 @@ def _split_settings(
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
     """Distribute the settings to the run and the extractors, and return the parsed settings of both."""
     classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
-    run = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
-    feature_settings = {name: value for name, value in settings.items() if name not in run}
-    values, shared = _separate_prefixed(feature_settings, classes)
-    for name in sorted(shared, key=lambda name: name in DEPENDENT_SETTINGS):
-        owners = _find_owners(name, classes, values, shared)
-        _report_partial_use(name, shared[name], owners, classes, values)
+    run_values = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
+    feature_settings = {name: value for name, value in settings.items() if name not in run_values}
+    values_by_name, unprefixed = _separate_prefixed(feature_settings, classes)
+    for name in sorted(unprefixed, key=lambda name: name in DEPENDENT_SETTINGS):
+        owners = _find_owners(name, classes, values_by_name, unprefixed)
+        _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
-            values[feature].setdefault(name, shared[name])
-    by_name = {}
+            values_by_name[feature].setdefault(name, unprefixed[name])
+    parsed_by_name = {}
     for name, cls in classes.items():
         if name in loaded:
             unloaded = [other for other in classes if other not in loaded]
-            loaded[name].check_settings(name, values[name], run_names=RUN_SETTING_NAMES, unloaded=unloaded)
-            by_name[name] = loaded[name].settings
+            loaded[name].check_settings(name, values_by_name[name], run_names=RUN_SETTING_NAMES, unloaded=unloaded)
+            parsed_by_name[name] = loaded[name].settings
             continue
         see = format_config_command({name: selections[name]})
-        parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES, see=see)
-        by_name[name] = keep_given_settings(parsed, values[name])
-    return parse_settings(RunSettings, run, owner="the run"), by_name
+        parsed = parse_settings(cls, values_by_name[name], owner=name, extra_names=RUN_SETTING_NAMES, see=see)
+        parsed_by_name[name] = keep_given_settings(parsed, values_by_name[name])
+    return parse_settings(RunSettings, run_values, owner="the run"), parsed_by_name
 
 
 def _separate_prefixed(
@@ -340,10 +350,14 @@ def _report_partial_use(
     classes: Mapping[str, type[Any]],
     values: Mapping[str, Mapping[str, Any]],
 ) -> None:
-    """Log that an unprefixed setting applies only to `owners`. Warn if another feature could have taken it too."""
+    """Tell the user if a setting without a feature prefix is applied to only some features, its `owners`.
+
+    The message is a warning if another feature supports the setting but gets no value for it.
+    """
     left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
     unset = [feature for feature in left_out if name not in values[feature]]
-    if unset and name not in RATE_SETTINGS:  # a feature is left out of a rate only if it has its own rate
+    # Frame rate settings need no warning: they skip a feature only if the user gave that feature its own rate.
+    if unset and name not in RATE_SETTINGS:
         hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", value))
         log.warning(Message("{} applies only to {}", Setting(name), " and ".join(owners), hints=[hint]))
     elif 0 < len(owners) < len(classes):
@@ -357,7 +371,11 @@ def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str
 def _find_owners(
     name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Collection[str]
 ) -> list[str]:
-    """Return the features that one of the `shared` settings is meant for, given the `values` that each has so far."""
+    """Return the features to which the setting `name` applies when it is given without a feature prefix.
+
+    `classes` has each feature's settings class, and `values` has the settings assigned to each feature so far. `shared`
+    lists all settings that were given without a prefix.
+    """
     owners = _list_features_with(name, classes)
 
     def prefer(condition: Callable[[str], bool]) -> list[str]:
@@ -371,7 +389,8 @@ def _find_owners(
         others = RATE_SETTINGS.difference(shared)
         return is_shared(classes[feature], "frame_step") and has_any(feature, others)
 
-    # A plug-in's own `window` means something else, and in `dinov2,r21d --pool cls`, only the first family is meant.
+    # Prefer features that define the setting themselves or have always had it, over features that gained it later as a
+    # common setting. For example, `dinov2,r21d --pool cls` applies `pool` only to dinov2.
     owners = prefer(lambda feature: not (is_shared(classes[feature], name) and is_recent(classes[feature], name)))
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
         return prefer(lambda feature: not has_clip_total(classes[feature]))

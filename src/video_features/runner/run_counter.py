@@ -49,7 +49,9 @@ class RunCounter:
         self._latest_change = ""
         self._num_steps = 0
         self._video_seconds = 0.0
-        self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
+        # The seconds already counted for the current video. If its features report different lengths, the longest
+        # counts.
+        self._latest_seconds = 0.0
 
     def add(self, outcome: Outcome) -> None:
         """Count an outcome. A video's outcomes arrive consecutively, and its duration and change count only once."""
@@ -71,7 +73,7 @@ class RunCounter:
             self._examples.setdefault(category, outcome.location)
 
     def finish(self, missing: int | None = None, pruned: int = 0) -> None:
-        """Mark the run as complete. Inputs without an outcome were duplicates."""
+        """Mark the run as complete, and correct the total: duplicate inputs were counted in it, but have no outcome."""
         self._total = self.statuses.total()
         self._changes["pruned"] = pruned
         if missing is not None:
@@ -79,7 +81,7 @@ class RunCounter:
 
     @property
     def has_news(self) -> bool:
-        """Whether the summary adds anything to the lines of the outcomes."""
+        """Whether the summary has information that the lines printed for each outcome do not already show."""
         if not self.is_single:
             return True
         if self.statuses["skipped"]:  # a skipped video's line does not show the output folder
@@ -145,14 +147,16 @@ class RunCounter:
         if self._root is not None and self._changes.total() and not is_first_run:
             yield describe_changes(self._changes)
         for category, count in self._failures.most_common():
-            cause = render(to_message(category).cause)  # each video's outcome has the hints
+            # Omit the hints, which each failed video's own message already shows.
+            cause = render(to_message(category).cause)
             yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
     """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
     changes = list(CHANGES)
-    if "missing" in counts:  # not every run counts them
+    # Some runs do not count missing videos.
+    if "missing" in counts:
         changes.append("missing")
     if counts["pruned"]:
         changes.append("pruned")

@@ -23,7 +23,10 @@ log = logging.getLogger(__name__)
 
 
 def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError | None:
-    """Add the run to the log. If the folder is read-only, return the error: the run may have nothing to write."""
+    """Record the run's videos and settings in the run log of the output folder.
+
+    A WriteError is returned instead of raised, because a run that skips every video also works in a read-only folder.
+    """
     if prepared.run_log is None:
         return None
     videos = prepared.inputs.list_with_members()
@@ -38,6 +41,7 @@ def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError
         names=list(prepared.request.features),
         extras=extras,
     )
+    # The videos of a streamed list are not known yet, so identify the list by a hash of its path.
     if videos is None and prepared.request.list_file is not None:
         list_file = Video(prepared.request.list_file).recorded_key()[0]
         metadata = replace(metadata, list_digest=short_hash(list_file, 16))
@@ -53,26 +57,30 @@ def save_settings(prepared: PreparedRun) -> None:
     """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
     if prepared.run_log is None or prepared.run.retry_failed:
         return
-    by_name, left_to_fast = {}, {}
+    settings_by_name, fast_values_by_name = {}, {}
     for extractor in prepared.decider.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
-        by_name[name] = settings
+        settings_by_name[name] = settings
         if is_fast(settings):
-            left_to_fast[name] = extractor.fast_choices.values
+            fast_values_by_name[name] = extractor.fast_choices.values
     try:
-        prepared.run_log.save_config(ConfigSnapshot(prepared.run, by_name, prepared.features, left_to_fast))
+        prepared.run_log.save_config(
+            ConfigSnapshot(prepared.run, settings_by_name, prepared.features, fast_values_by_name)
+        )
     except WriteError as error:  # if nothing at all can be written, the outcomes report it
         log.warning("%s; the settings of this run are not saved", error)
 
 
 def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
-    """Return an extractor's name and settings for a saved config, which works from any directory."""
+    """Return an extractor's key and settings for a saved config file, with all paths made absolute."""
     key = request.get_stored_key(extractor.name)
     settings = extractor.settings
     model = getattr(request.features[extractor.name], "model_name", None)
-    if model and Path(model).expanduser().is_dir():  # the extractor's settings name the folder without its path
+    # For a model in a local folder, the extractor's settings have only the folder's name. Restore the full path.
+    if model and Path(model).expanduser().is_dir():
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]
     settings = with_absolute_paths(request.get_feature(extractor.name), settings)
+    # If the key is the model's path, it must become absolute too.
     if key != extractor.feature and key == model:
         key = str(get_model_name(settings))
     return key, settings

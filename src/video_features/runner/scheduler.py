@@ -29,8 +29,10 @@ from .scheduling.waiting_copies import WaitingCopies
 
 log = logging.getLogger(__name__)
 
-MAX_DEFERRED = 256  # tasks that wait for another task of the same name or content
-POLL_SECONDS = 0.5  # between looks at the claims of other processes
+# The maximum number of tasks that may wait for another task with the same output name or the same content.
+MAX_DEFERRED = 256
+# How often to check whether other processes have released their claims.
+POLL_SECONDS = 0.5
 
 
 class _Unchanged(NamedTuple):
@@ -50,11 +52,13 @@ class Scheduler:
                  +- nothing to write: log and yield
                  +- perhaps a copy of a video in progress: wait for that video
 
-    Without `claims`, other processes that write to the same folder are ignored.
+    A claim is a lock on a video's outputs, which keeps other processes from extracting the same video. If `claims` is
+    None, other processes that write to the same folder are ignored.
 
     Args:
         write_error: Why the output folder is read-only. It is raised for the first video that needs new arrays.
-        on_decision: Called before the extraction of a video starts, and for each other video that needed a decision.
+        on_decision: Called with the decision about each video, before any extraction of that video. It is not called
+            for unchanged videos that the fast path skips.
     """
 
     def __init__(
@@ -82,12 +86,18 @@ class Scheduler:
         self._order = OutcomeOrder(keeps_order=executor.keeps_order)
         history = run_log
         if run_log is not None and not run_log.has_read and decider.sink.root is not None:
-            history = RunLog(decider.sink.root)  # a streamed run reads the log only if its model fails
+            # A run that streams its video list has not read the log. `RunHealth` gets a separate reader, which it uses
+            # only if a model fails.
+            history = RunLog(decider.sink.root)
         self._health = RunHealth(decider.provenance, history, shares_videos=claims is not None)
-        self._running_names: set[str] = set()  # tasks in progress without a claim; a later task may have the same name
-        self._finished_at_start: dict[int, dict[str, Outcome]] = {}  # by task index: what needed no extraction
-        self._deferred: deque[Task] = deque()  # named like a task in progress, or just renamed
-        self._released: deque[Task] = deque()  # the similar task, or the other process, has finished
+        # The output names of the tasks in progress. Without claims, this keeps two tasks from writing to one name.
+        self._running_names: set[str] = set()
+        # By task index, the outcomes of the features that needed no extraction.
+        self._finished_at_start: dict[int, dict[str, Outcome]] = {}
+        # Tasks to retry, because their output name was in use or has just changed.
+        self._deferred: deque[Task] = deque()
+        # Tasks that can start now, because the task or the process that they waited for has finished.
+        self._released: deque[Task] = deque()
         self._polled_at = time.monotonic()
         self._warn_once = cache(log.warning)  # a video may be looked up several times
 
@@ -118,6 +128,7 @@ class Scheduler:
                         return
                     self._wait_for_others()
                 yield from self._collect(POLL_SECONDS if is_waiting else None)
+                # Return to the archives that were passed over because another process was reading them.
                 if not has_more and self._claims.busy_archives:
                     remaining = self._look_up_all(self._claims.take_busy_archives())
                     has_more = True
@@ -185,7 +196,10 @@ class Scheduler:
         time.sleep(POLL_SECONDS)
 
     def _look_up(self, task: Task) -> tuple[Decision, dict[str, Outcome]]:
-        """Return a first decision, with its outcomes if it writes nothing. Runs ahead of the main loop, in threads."""
+        """Decide what a task needs, before its outputs are claimed. This may run in a background thread.
+
+        Returns the decision and, if nothing has to be written, the task's outcomes by extractor name.
+        """
         sink = self._decider.sink
         if isinstance(sink, FileSink) and task.error is None and self._claims.is_done_elsewhere(task):
             for provenance in self._decider.provenance.values():
@@ -197,8 +211,10 @@ class Scheduler:
 
     def _look_up_first(self, task: Task) -> _LookedUp:
         """Like `_look_up`, with a fast path for a video that a previous run has finished."""
-        is_recent = task.name in self._running_names or (self.shares_folder and self._claims.is_done_elsewhere(task))
-        outcomes = None if is_recent else self._decider.unchanged.skip(task)
+        may_have_new_outputs = task.name in self._running_names or (
+            self.shares_folder and self._claims.is_done_elsewhere(task)
+        )
+        outcomes = None if may_have_new_outputs else self._decider.unchanged.skip(task)
         return self._look_up(task) if outcomes is None else _Unchanged(task, outcomes)
 
     def _report_unchanged(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
@@ -210,7 +226,11 @@ class Scheduler:
         return self._order.finish(task, outcomes)
 
     def _start(self, first: Decision, outcomes: dict[str, Outcome]) -> Iterator[Outcome]:
-        """Report a task if it needs no model. Otherwise submit or defer it. The arguments come from `_look_up`."""
+        """Submit a task to the executor, postpone it, or yield its outcomes at once if it needs no extraction.
+
+        `first` and `outcomes` are the preliminary results of `_look_up`. A task that has to write is claimed and then
+        decided again, because another process may have written its outputs in the meantime.
+        """
         decision = self._decider.avoid_taken_name(first)
         task = decision.task
         if task.name in self._running_names:  # names in a streamed list are not checked for uniqueness
@@ -229,6 +249,7 @@ class Scheduler:
             outcomes = self._log.audit(task, self._decider.to_outcomes(decision))
         self._log_decision(decision)
         self._on_decision(decision)
+        # If every feature already has an outcome, there is nothing to extract.
         if len(outcomes) == len(decision.actions):
             yield from self._report(decision.task, [outcomes[name] for name in decision.actions])
         else:
@@ -287,7 +308,7 @@ class Scheduler:
             yield from self._report(completed.task, self._merge_outcomes(completed))
 
     def _merge_outcomes(self, completed: Completed) -> list[Outcome]:
-        """Combine a worker's outcomes with what was settled before the task was submitted."""
+        """Combine a worker's outcomes with the outcomes that were already known when the task was submitted."""
         finished = self._finished_at_start.pop(completed.task.index, {})
         outcomes = []
         for outcome in completed.outcomes:
@@ -306,6 +327,7 @@ class Scheduler:
         self._running_names.discard(task.name)
         if task.packed is not None:
             task.packed.release()
+        # A video that may be a copy of this video has waited to reuse its outputs, and can start now.
         copy = self._copies.finish(task)
         if copy is not None:
             self._released.append(copy)
@@ -316,10 +338,12 @@ class Scheduler:
             self._updater.remember(task, outcomes)
         try:
             self._log.add(task, outcomes)
-            if self._claims.holds(task):  # whoever claims the video next must find its outcome
+            # Flush before releasing the claim, so that the next process to claim the video sees the outcome.
+            if self._claims.holds(task):
                 self._log.flush()
         except WriteError:
-            yield from outcomes  # their reasons are more informative than this error
+            # Yield the outcomes first: their failure reasons tell the user more than the log's write error.
+            yield from outcomes
             raise
         finally:
             self._claims.release(task)

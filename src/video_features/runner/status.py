@@ -66,7 +66,7 @@ class Status:
         feature: The feature's name.
         model: Its `model_name`, or an empty string if the feature has only one model.
         settings: The feature's settings without the weights, and the run settings that determine the output paths.
-        began: When the latest of these runs last started.
+        began: The most recent start time of a run with these settings.
         videos: The number of videos.
         done: The number of complete outputs that match these settings and the video as it is now, or as it was before
             it was moved or deleted.
@@ -115,7 +115,8 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     """Return the progress of the runs in an output folder, latest run first.
 
     There is one entry for the latest settings of each feature and model, and one for any older settings that still have
-    outputs. Outputs and weights are checked as a rerun would check them: a run that was refused is not listed.
+    outputs. Outputs and weights are checked as a rerun would check them. A run that saved nothing because its settings
+    conflict with the existing outputs is not listed.
 
     Args:
         folder: The output folder of the runs, or its URL.
@@ -139,18 +140,18 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
 
 
 def _select_reports(counted: Sequence[tuple[Status, int]]) -> list[Status]:
-    """Drop the reports of refused runs, and of superseded runs that have no outputs left.
+    """Drop the reports of runs without outputs, if they conflicted with saved outputs or a later run replaced them.
 
     Args:
-        counted: The results of `_count_videos`, latest run first. Videos that are gone count as done, but only in the
-            latest report of a model.
+        counted: Each report with its number of finished videos that no longer exist, latest run first. These videos are
+            added to the `done` count of the model's latest report.
     """
     with_outputs = {(report.feature, report.model) for report, num_missing in counted if report.done or num_missing}
     reports: list[Status] = []
     for report, num_missing in counted:
         model = report.feature, report.model
         if report.conflicting and not report.done and not num_missing and model in with_outputs:
-            continue  # a run that was refused
+            continue  # the run saved nothing, because it conflicted with another run's outputs
         is_superseded = any((later.feature, later.model) == model for later in reports)
         if num_missing and not is_superseded:
             report.videos += num_missing
@@ -228,7 +229,7 @@ def _describe_notes(state: Status, is_verified: bool, style_note: Callable[[str]
 
 
 def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
-    """Return the provenance that a rerun would have, and notes on checkpoints that have changed."""
+    """Hash the logged checkpoint files again. Returns the updated provenance, and notes on files that have changed."""
     weights = dict(logged.weights)
     notes: list[str] = []
     for key, old in logged.weights.items():
@@ -248,7 +249,10 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
 
 
 def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple[Status, int]:
-    """Return the status of a group of runs, and the number of finished videos that are gone, which the status omits."""
+    """Return the status of a group of runs, and the number of finished videos that no longer exist.
+
+    The counts in the status do not include these missing videos.
+    """
     latest = group.runs[0]
     logged = group.provenance
     settings = {**logged.settings, **latest.get_recorded_settings()}
@@ -257,11 +261,13 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     run = replace(latest.settings, verify=verify)
     sink = create_sink(run, cache_listings=True)
     rerun = _Rerun(group, index, sink, provenance, run)
-    videos = _count_settled(report, group, index, rerun)
+    unsettled = _count_settled(report, group, index, rerun)
     undecided: list[ExpectedVideo] = []
     num_missing = 0
-    for expected, done in zip(videos, map_concurrently(rerun.skips, videos, rerun.concurrency), strict=True):
-        if not done:
+    for expected, would_skip in zip(
+        unsettled, map_concurrently(rerun.skips, unsettled, rerun.concurrency), strict=True
+    ):
+        if not would_skip:
             undecided.append(expected)
         elif expected.saved_video is not None and expected.saved_video.is_missing:
             num_missing += 1
@@ -270,7 +276,8 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
             report.done += 1
     _count_by_decision(report, group, rerun, undecided)
     report.is_total_known &= group.is_total_known(report.videos + num_missing)
-    if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
+    # It is unknown which videos an unreadable shard holds, so report the shard itself.
+    if isinstance(sink, DatasetSink):
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
     return report, num_missing
@@ -293,7 +300,10 @@ def _count_settled(report: Status, group: RunGroup, index: OutputIndex, rerun: _
 
 
 def _count_by_decision(report: Status, group: RunGroup, rerun: _Rerun, videos: Sequence[ExpectedVideo]) -> None:
-    """Count videos by what a rerun would do. A video in no run's list counts only if it is done or damaged."""
+    """Add videos to the report's counts according to what a rerun would do with them.
+
+    A video that no run has listed as an input is counted only if its output is complete or damaged.
+    """
     listed = [video for video in videos if video.is_listed]
     unlisted = [video for video in videos if not video.is_listed]
     for task, action in rerun.decide(listed):
@@ -304,12 +314,13 @@ def _count_by_decision(report: Status, group: RunGroup, rerun: _Rerun, videos: S
     for task, action in rerun.decide(unlisted):
         if action.damage is not None:
             report.damaged.append(action.damage)
-        if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # other outputs have other settings
+        # Any other action means that the output has different settings, and does not belong in this report.
+        if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):
             _count_video(report, task, action, None, None)
 
 
 class _Rerun:
-    """Takes the update decision for the videos of a group of runs, from the run log instead of their extractors."""
+    """Predicts what a rerun would do with each video. It uses the logged settings, so it builds no extractors."""
 
     def __init__(
         self, group: RunGroup, index: OutputIndex, sink: Sink, provenance: Provenance, run: RunSettings
@@ -324,13 +335,13 @@ class _Rerun:
         self._rules = {
             extras: FinishedOutputCheck(provenance, extras, run) for extras in map(self._get_extras, group.runs)
         }
-        self._rules_by_run = {id(one): self._rules[self._get_extras(one)] for one in group.runs}
+        self._rules_by_run = {id(logged_run): self._rules[self._get_extras(logged_run)] for logged_run in group.runs}
 
     def skips_in_place(self, output: SavedOutput, run: RunMetadata) -> bool:
         return is_unchanged_at(output.entry.path, output.entry) and self._passes_skip_rule(output, run)
 
     def skips(self, expected: ExpectedVideo) -> bool:
-        """Return whether a rerun would skip an unchanged, moved or deleted video, if it were at its recorded path."""
+        """Return whether a rerun would skip a video, treating a moved or deleted video as if it were in place."""
         if expected.saved_video is None or expected.saved_video.is_changed:
             return False
         for output in expected.outputs:
@@ -338,7 +349,8 @@ class _Rerun:
                 continue
             if self._passes_skip_rule(output, expected.run):
                 return True
-            if expected.saved_video.is_missing or self._source_fps is None:  # otherwise `decide` checks the fps
+            # With `source_fps`, the frame rate of an existing video must be compared too, which is left to `decide`.
+            if expected.saved_video.is_missing or self._source_fps is None:
                 saved, extras = output.stored_metadata.source, self._get_extras(expected.run)
                 if decide_by_name(self._sink, output.name, self._provenance, saved, extras).verb is Verb.SKIP:
                     return True
@@ -379,7 +391,11 @@ class _Rerun:
 def _count_video(
     report: Status, task: Task, action: Action, holder: LeaseHolder | None, logged: LoggedOutcome | None
 ) -> None:
-    """Add a video to one of the report's counts, by its action, the process that holds it and its last outcome."""
+    """Count one video as done, failed, conflicting, in progress, not applicable or left.
+
+    `action` is what a rerun would do, `holder` is the process that has claimed the video, and `logged` is the video's
+    latest outcome in the run log.
+    """
 
     def categorize(error: Exception) -> str:
         return failure_category(failure_reason(error, task.location), task.location)
@@ -392,7 +408,8 @@ def _count_video(
     if task.error is not None:
         report.failed[categorize(task.error)] += 1
     elif action.verb in (Verb.SKIP, Verb.UPDATE) or (action.lacks_metadata and logged_status == "skipped"):
-        report.done += 1  # arrays without metadata count once a run has compared them with the video
+        # Legacy arrays without metadata count as done once a run has checked and skipped them.
+        report.done += 1
     elif action.error is not None:
         is_failure = isinstance(action.error, LongNameError | MediaError) or is_access_error(action.error)
         counts = report.failed if is_failure else report.conflicting

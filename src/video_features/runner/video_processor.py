@@ -44,7 +44,8 @@ from .resume.update_decision import UpdateDecider
 
 log = logging.getLogger(__name__)
 
-MAX_WAITING_VIDEOS = 64  # videos whose last windows wait for a full batch
+# The maximum number of decoded videos whose last model inputs may wait for a batch to fill up.
+MAX_WAITING_VIDEOS = 64
 ProgressCallback = Callable[[float, float | None], object]  # finished seconds, and the duration if it is known
 
 
@@ -56,10 +57,12 @@ class WorkerConfig:
         by_feature: The settings of each extractor, by name.
         run: The settings of the run.
         weights: Checkpoints that are already verified, by extractor name and stream key.
-        has_several_videos: Whether a label file applies only to the video with the same stem.
-        feature_by_name: The feature of each name that is a model, and each `CustomFeature`.
+        has_several_videos: Whether the run has several videos. If so, a label file applies only to the video with the
+            same file stem.
+        feature_by_name: See `Request.feature_by_name`.
         num_videos: The number of videos in the run, if known.
-        tracked: The parent's `Extractor.vf_tracked` of each user's model, which has the links to other versions.
+        tracked: The parent process's `Extractor.vf_tracked` for each user-defined model. It tells workers which other
+            versions of the model's code count as the same model.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -172,7 +175,8 @@ class VideoProcessor:
     def read(self, task: Task, on_progress: ProgressCallback, on_wait: WaitCallback | None = None) -> VideoInProgress:
         """Decode a video to its end, for every feature that is not done yet.
 
-        The file is identified before it is opened and after it was read, so its metadata names what was decoded.
+        The file is checked for changes between the start and the end of decoding, so that the saved metadata describes
+        the content that was actually decoded.
 
         Args:
             task: The video and its output name.
@@ -194,7 +198,8 @@ class VideoProcessor:
                 with task.open(self.decider.run.source_fps) as source:
                     self._read(video, source, self._select_readable(video, source, extractors), on_progress)
                 video.confirm_identity()
-                if task.packed is not None and not task.packed.is_frames:  # frames are decoded later
+                # Release an archive member's data, unless it is a folder of frames, whose images are decoded later.
+                if task.packed is not None and not task.packed.is_frames:
                     task.packed.release()
         except Exception as error:  # any error fails this video only
             video.cancel()
@@ -208,7 +213,10 @@ class VideoProcessor:
     def _select_readable(
         self, video: VideoInProgress, source: MediaSource, extractors: Sequence[Extractor]
     ) -> list[tuple[Extractor, float | None]]:
-        """Return the extractors whose track opens, each with the track's end time. The others get their outcome."""
+        """Return the extractors whose video or audio track can be opened, each with the track's end in seconds.
+
+        The other extractors are marked in `video` as failed or not applicable.
+        """
         readable: list[tuple[Extractor, float | None]] = []
         without_track: list[tuple[Extractor, NotApplicableError]] = []
         for extractor in extractors:
@@ -220,7 +228,8 @@ class VideoProcessor:
             except MediaError as error:  # other features can still be extracted
                 video.fail([extractor], error)
         for extractor, reason in without_track:
-            if len(without_track) == len(self.decider.extractors):  # the file is of no use to this run
+            # If no feature applies to the file, the file counts as failed.
+            if len(without_track) == len(self.decider.extractors):
                 video.fail([extractor], MediaError(reason, hints=[reason.HINT]))
             else:
                 video.mark_not_applicable(extractor, reason)
@@ -233,7 +242,7 @@ class VideoProcessor:
         readable: Sequence[tuple[Extractor, float | None]],
         on_progress: ProgressCallback,
     ) -> None:
-        """Decode the video once, and again for features that cannot start before its shots or sentences are known."""
+        """Decode the video. Features that need the video's finished shots or sentences get a further decoding pass."""
         start = video.task.video.start_seconds or 0.0
         duration = _get_duration(start, video.task.video.end_seconds, [end for _, end in readable])
         video.duration_seconds = duration
@@ -242,7 +251,8 @@ class VideoProcessor:
 
         def report(key: str, seconds: float) -> None:
             current = video.passes[key]
-            current.read_seconds = max(current.read_seconds, seconds - start)  # tracks do not advance in lockstep
+            # Audio and video report their positions separately, so keep the furthest position.
+            current.read_seconds = max(current.read_seconds, seconds - start)
             if duration:
                 for forecast in forecasts.get(key, []):
                     forecast.update(current.read_seconds / duration)
@@ -260,7 +270,8 @@ class VideoProcessor:
     def _read_segments(self, video: VideoInProgress, planner: PassPlanner, group: SegmentedGroup) -> None:
         """Save the video's shots or sentences, and read the video for the extractors that need them."""
         self.batches.flush_all()
-        video.confirm_identity()  # before anything is written
+        # The next line writes an output, so first check that the video file has not changed.
+        video.confirm_identity()
         outcome = video.outcome(group.segmenter.name)
         if outcome.status in ("done", "skipped"):
             planner.read_segments(group, outcome.features)
@@ -269,7 +280,7 @@ class VideoProcessor:
             video.fail(group.extractors, error, outcome.fault)
 
     def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
-        """Announce a new video to the forecasts of the extractors' models, and return the forecasts."""
+        """Start a new video in each model's `InputForecast`, which estimates the work left. Returns the forecasts."""
         forecasts = []
         for extractor in extractors:
             for stream in extractor.all_streams():
@@ -354,7 +365,7 @@ class VideoInProgress:
 
     @property
     def finished_seconds(self) -> float:
-        """How much of the video is decoded and computed, averaged over the passes. The slowest model decides."""
+        """The seconds of video that the slowest model has finished, averaged over the decoding passes."""
         total = 0.0
         for decoding in self.passes.values():
             shares = [self.pipelines[name].computed_share for name in decoding.names if name in self.pipelines]
@@ -376,7 +387,7 @@ class VideoInProgress:
         return [self.outcomes[extractor.name] for extractor in self._decider.extractors]
 
     def confirm_identity(self) -> None:
-        """Take the video's fingerprint. Raises MediaError if the file has changed since it was identified."""
+        """Record the digests of the video file. Raises MediaError if the file has changed since decoding began."""
         if self._decider.sink.root is not None and self.pipelines:
             fingerprint = self.task.fingerprint
             self._digests = {"sha256": fingerprint.known_sha256, "sample_digest": fingerprint.sample_digest}
@@ -393,7 +404,7 @@ class VideoInProgress:
         return self.outcomes[name]
 
     def fail(self, extractors: Sequence[Extractor], error: BaseException, fault: Fault = "") -> None:
-        """Fail these extractors. If a segmenter's failure is the cause, pass the `fault` of its outcome."""
+        """Mark these extractors as failed. If shot or speech detection failed first, pass its outcome's `fault`."""
         for extractor in extractors:
             pipeline = self.pipelines.pop(extractor.name, None)
             if pipeline is not None:
@@ -447,7 +458,7 @@ class VideoInProgress:
         """Add the video's digests and former paths to the metadata, so that the video is recognized after a move."""
         if self._decider.sink.root is None:
             return features
-        address = features.record["source"]["path"]
-        identity = {**self._digests, "former_paths": [path for path in self.task.former_paths if path != address]}
+        current_path = features.record["source"]["path"]
+        identity = {**self._digests, "former_paths": [path for path in self.task.former_paths if path != current_path]}
         source = features.record["source"] | {name: value for name, value in identity.items() if value}
         return replace(features, record={**features.record, "source": source})

@@ -48,7 +48,7 @@ class Observer:
         """A video has finished, with one outcome per feature."""
 
     def done_elsewhere(self) -> None:
-        """The next video to end is skipped because another process has extracted it during this run."""
+        """Called just before `ended` for a video that another process has extracted during this run."""
 
     def close(self) -> None:
         """The run is over; no events follow."""

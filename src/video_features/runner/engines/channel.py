@@ -50,12 +50,13 @@ class LogForwarder(logging.Handler):
         if getattr(record, LOGGED_BY_PARENT, False):
             return
         if record.name.partition(".")[0] == PACKAGE or record.levelno >= logging.WARNING:
-            with suppress(ChannelClosed):  # the worker notices with its next reply
+            # The worker will detect the closed channel when it sends its next reply.
+            with suppress(ChannelClosed):
                 self._send(LogMessage(record.name, record.levelno, get_record_message(record)))
 
 
 class LogRelay:
-    """Logs the messages of workers in this process, without repeats, as when all workers load one model.
+    """Logs workers' messages in the parent process. A message that several workers send is logged only once.
 
     Args:
         on_step: Called with each message at the level INFO.
@@ -67,7 +68,8 @@ class LogRelay:
 
     def log(self, worker: str, entry: LogMessage) -> None:
         logger = logging.getLogger(entry.logger)
-        if entry.level < logging.INFO:  # for a diagnosis, it matters which workers say it
+        # Debug messages are not deduplicated, because it matters which worker sent them.
+        if entry.level < logging.INFO:
             logger.log(entry.level, "[%s] %s", worker, entry.message)
         elif entry.message not in self._history:
             self._history.append(entry.message)
@@ -77,7 +79,7 @@ class LogRelay:
 
 
 class _Sender:
-    """Writes each message in one piece, whichever threads send at the same time."""
+    """Sends messages over a connection, without interleaving the bytes of messages from different threads."""
 
     def __init__(self, connection: Any) -> None:
         self.connection = connection  # its type differs by platform
@@ -87,13 +89,15 @@ class _Sender:
         self._is_broken = False
 
     def send(self, message: object) -> None:
-        """Send a message. Raises ChannelClosed, or the error of pickling, after which the channel still works."""
+        """Pickle and send a message. Raises ChannelClosed. After a pickling error, the channel is still usable."""
         frame = pickle.dumps(message)
         with self._lock:
             if self._is_broken:
                 raise ChannelClosed
             self._outbox.append(frame)
-            if not self._is_writing:  # or else a finalizer is logging in the middle of this thread's own write
+            # A finalizer that logs can call `send` in the middle of this thread's own write. The write loop that is
+            # already running then sends the new message.
+            if not self._is_writing:
                 self._write_outbox()
 
     def _write_outbox(self) -> None:
@@ -104,7 +108,8 @@ class _Sender:
         except OSError as error:
             self._is_broken = True
             raise ChannelClosed from error
-        except BaseException:  # an interrupt may have left half a message, which nothing can follow
+        # An interrupt may have left a partial message in the pipe, so later messages could not be parsed.
+        except BaseException:
             self._is_broken = True
             raise
         finally:
@@ -112,7 +117,7 @@ class _Sender:
 
 
 class Channel(_Sender):
-    """The parent's end. `connection` can be passed to `multiprocessing.connection.wait`."""
+    """The parent's end of the channel. Its `connection` can be passed to `multiprocessing.connection.wait`."""
 
     def receive(self, on_log: Callable[[LogMessage], object], timeout: float | None = None) -> Any:
         """Return the next reply, or None after `timeout` seconds. Raises ChannelClosed."""
@@ -135,7 +140,7 @@ class Channel(_Sender):
 
 
 class WorkerChannel(_Sender):
-    """The worker's end.
+    """The worker's end of the channel.
 
     A thread reads continuously. Otherwise, a parent that sends a large array and a worker that sends a large result
     would wait for each other forever.
@@ -143,7 +148,8 @@ class WorkerChannel(_Sender):
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        self._inbox: MessageQueue[bytes] = MessageQueue()  # an empty frame marks the end
+        # Pickled requests. Empty bytes mean that the connection was closed.
+        self._inbox: MessageQueue[bytes] = MessageQueue()
         threading.Thread(target=self._read, name="channel", daemon=True).start()
 
     def forward_logs(self) -> None:

@@ -42,7 +42,7 @@ def check_engine_output_path(run: RunSettings, root: Location | None) -> None:
 
 
 def probing_for_engine(config: WorkerConfig) -> AbstractContextManager[None]:
-    """Return a context in which building the extractors leaves the GPUs to the run's workers, if it has any."""
+    """Return a context for building extractors, in which this process avoids the GPUs if workers will use them."""
     if config.run.engine == "ray":
         return probe_options(avoids_gpu=True)
     return probing_in_worker(config)

@@ -37,8 +37,9 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
         return
     from multiprocessing import forkserver, resource_tracker  # not available on every system
 
-    # Preload the likely runtime; a worker that needs another imports it itself. The first run after installation needs
-    # PyTorch, because no model metadata is cached and no model is converted yet. Not every model has metadata.
+    # Preload the runtime that the workers will probably use. If the guess is wrong, they import the other runtime
+    # themselves. The first run after installation needs PyTorch. It is recognized by having neither cached model
+    # metadata (the "facts" folder) nor converted models.
     is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
     uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
     runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"
@@ -46,7 +47,8 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     if set(features) != {FEATURE_WITHOUT_MODEL}:
         modules.append(f"{PACKAGE}.{runtime}")
     multiprocessing.set_forkserver_preload(modules)
-    resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
+    # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
+    resource_tracker.ensure_running()
     with signals_blocked(always=True):
         forkserver.ensure_running()
 

@@ -12,7 +12,10 @@ from .thread_executor import ThreadExecutor
 def create_local_executor(
     config: WorkerConfig, processor: VideoProcessor, observer: Observer, *, threads: int | None = None
 ) -> Executor:
-    """Create an executor for this machine: worker processes or a thread. `threads` limits a single process's CPUs."""
+    """Create an executor that runs tasks on this machine, in worker processes or in a thread.
+
+    `threads` limits the number of CPU threads if there is a single worker process.
+    """
     if config.run.in_processes:
         return ProcessExecutor(config, observer, processor.decider.remove_temporary_files, threads=threads)
     return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

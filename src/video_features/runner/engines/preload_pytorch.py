@@ -1,7 +1,7 @@
-"""Imports PyTorch into the forkserver, which takes only module names. Nothing else should import this module.
+"""Imports PyTorch with the garbage collector paused. Only the forkserver should import this module.
 
-The garbage collector would scan PyTorch's objects during the import, and for another second at exit. Until then, the
-server holds the command's stdout open, so a pipe or a notebook would wait for it.
+The garbage collector would otherwise scan PyTorch's objects during the import, and for another second at exit. The
+forkserver holds the command's stdout open until it exits, so a shell pipe or a notebook would wait for that second.
 """
 
 import gc

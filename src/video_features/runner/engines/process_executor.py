@@ -56,7 +56,8 @@ PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is kille
 def prepare_worker_processes(config: WorkerConfig) -> None:
     """Start the forkserver. Raises SettingsError if worker processes cannot be started."""
     if getattr(multiprocessing.current_process(), "_inheriting", False):
-        raise SystemExit(1)  # this is a child importing a script without a __main__ guard; the parent reports it
+        # This is a child process that is importing a script without a `__main__` guard. The parent explains the error.
+        raise SystemExit(1)
     if str(getattr(sys.modules["__main__"], "__file__", "")).endswith("<stdin>"):
         raise SettingsError(
             "Python cannot start processes from a script on standard input",
@@ -74,8 +75,8 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
 class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     """Runs and supervises one worker process per device.
 
-    A process works on several videos at once, so the cause of a crash or a timeout may be unclear. Each retried video
-    therefore has its process to itself.
+    A process works on several videos at once, so it may be unclear which video caused a crash or a timeout. A video
+    that is retried therefore runs alone in its process.
 
     Args:
         threads: CPU threads if there is only one process, by default all. Several processes share the cores evenly.
@@ -127,7 +128,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         return self._processes
 
     def _list_free_processes(self) -> list[_WorkerProcess]:
-        """Return the processes that can take a new task. Retries come first."""
+        """Return the processes that have room for a new task and have no retry waiting for them."""
         return [
             process
             for process in self._processes
@@ -177,6 +178,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._observer.progress(process.name, process.suspect, message.seconds, message.length)
             case ReadWaiting():
                 process.awaited = next((task for task in process.tasks if task.index == message.task_index), None)
+                # The wait for an earlier task is over, so restart the time limit.
                 if message.task_index is None:
                     process.timed_since = process.last_message_at
             case VideoRead():
@@ -205,7 +207,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         return tasks
 
     def _handle_exit(self, process: _WorkerProcess) -> None:
-        """Retry the tasks of a dead process, suspecting the task that it was decoding or waiting for."""
+        """Requeue a dead process's tasks. The crash counts against the task that it was decoding or waiting for."""
         suspect, was_ready = process.suspect, process.is_ready
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
         cause = self._kill(process)
@@ -246,7 +248,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         for process in self._processes:
             if not process.tasks or not process.is_ready:
                 continue
-            if wait([process.channel.connection], 0):  # not stalled: messages arrived while another one was killed
+            # A process with unread messages is not stalled. They may have arrived while this loop killed another
+            # process.
+            if wait([process.channel.connection], 0):
                 continue
             if time_limit is not None and now - process.timed_since > time_limit:
                 self._kill_timed_out(
@@ -282,10 +286,11 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 class _Child(NamedTuple):
     process: Any  # the `multiprocessing` types differ by platform
     channel: Channel
-    liveness: Any  # write end of a pipe that the child sees close when the parent exits
+    # The write end of a pipe. It closes when the parent exits, which tells the child to exit too.
+    liveness: Any
 
 
-# At most one: the process that has probed a run's models on the run's first device, and awaits reuse.
+# Holds at most one entry: the process that has probed a run's models, kept to become that run's first worker.
 _probe_processes: list[tuple[RunSettings, _Child]] = []
 
 
@@ -297,8 +302,8 @@ class _WorkerProcess(Worker):
         tasks: The tasks in progress, oldest first.
         reading: The task that the process is decoding, or decodes next.
         awaited: The earlier task that is being computed, while `reading` waits for it.
-        timed_since: The start of the time limit. It restarts when a task begins, ends or stops waiting, so that no
-            task is charged for the time of another task.
+        timed_since: The time from which `time_limit_seconds` is measured. It is reset when a task begins, ends or stops
+            waiting, so that one task's time does not count against another task.
     """
 
     device: str | None
@@ -385,7 +390,7 @@ def _describe_exit(exit_code: int | None) -> str:
 def probing_in_worker(config: WorkerConfig) -> Iterator[None]:
     """Within the block, let the first worker process probe the models, if the run has worker processes.
 
-    This process then needs no GPU. Nor does it import PyTorch for uncached model metadata, which takes seconds.
+    The parent process then needs no GPU, and avoids the slow import of PyTorch when model metadata is not cached.
     """
     if not config.run.in_processes:
         yield
@@ -404,7 +409,7 @@ def probing_in_worker(config: WorkerConfig) -> Iterator[None]:
 
 
 def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
-    """Have a worker process probe the models and cache their metadata. If it dies, there are no findings.
+    """Have a worker process probe the models and cache their metadata. Returns an empty dict if the worker dies.
 
     The run's first `_WorkerProcess` reuses this process, which has already imported its libraries.
 
@@ -455,7 +460,8 @@ def _start_process() -> _Child:
     arguments = worker_connection, worker_liveness, is_verbose()
     process = context.Process(target=run_worker_process, args=arguments, daemon=True)
     if sys.platform != "win32":
-        resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
+        # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
+        resource_tracker.ensure_running()
     with signals_blocked(always=True):
         process.start()
     worker_connection.close()

@@ -1,10 +1,11 @@
-"""Distinguishes a sick worker from a bad video, by giving the video to another worker.
+"""Distinguishes a faulty worker from a bad video, by retrying the video on another worker.
 
     a.mp4 fails on worker 1, in a way that the worker may have caused
-    ├─ worker 2 gets through it    a strike against worker 1; three strikes in a row retire it
+    ├─ worker 2 extracts it        worker 1 gets a strike, and is stopped after three strikes in a row
     └─ the others fail on it too   a.mp4 fails, and nothing is held against the workers
 
-A worker whose last three failures are still undecided takes no new videos, so it cannot drain the queue.
+After three failures in a row, a worker gets no new videos until the retries show whether it was at fault. Otherwise a
+broken worker, which fails quickly, would take most of the videos.
 """
 
 from __future__ import annotations
@@ -32,10 +33,10 @@ def describe_cause(outcome: Outcome) -> str:
 
 @dataclass(eq=False, kw_only=True)
 class Worker:
-    """A worker's record since its last success.
+    """A worker, with the failures that it has had since its last success.
 
     Attributes:
-        name: For messages.
+        name: The worker's name in log messages.
         site: The worker's device or machine. Workers on the same site tend to fail together.
         undecided: The indices of the tasks that it has failed, and that are being tried elsewhere.
         strikes: The number of tasks that failed on this worker and then succeeded on another worker.
@@ -85,7 +86,7 @@ class RetryQueue:
         return len(failed_on) < MAX_WORKERS_PER_VIDEO and any(worker not in failed_on for worker in workers)
 
     def find(self, worker: Worker, workers: Sequence[Worker]) -> Task | None:
-        """Return a task for which none of the workers has better prospects than `worker`."""
+        """Return the first waiting task that `worker` should retry, because no other worker is better suited to it."""
         for task in self._tasks:
             rank = self._rank(task, worker)
             if all(rank <= self._rank(task, other) for other in workers):
@@ -102,13 +103,18 @@ class RetryQueue:
     def settle(self, task: Task, *, is_workers_fault: bool) -> None:
         """Forget a finished task. If the workers that failed it are at fault, each gets a strike."""
         for worker in self._failed_on.pop(task.index, []):
-            if task.index in worker.undecided:  # unless it has succeeded since
+            # The set was cleared if the worker has extracted another video since.
+            if task.index in worker.undecided:
                 worker.undecided.remove(task.index)
                 if is_workers_fault:
                     worker.strikes += 1
 
     def _rank(self, task: Task, worker: Worker) -> tuple[bool, ...]:
-        """Order the workers for a task, best first: untried, then without failures, then on another site."""
+        """Return a sort key that is lowest for the worker best suited to retry a task.
+
+        In order of importance, the worker should not have failed this task, should have no recent failures, and should
+        not be on a device or machine where this task has failed.
+        """
         failed_on = self._failed_on.get(task.index)
         if not failed_on:  # the task is retried only because another task killed its worker
             return (not worker.takes_new_tasks,)

@@ -48,7 +48,8 @@ class ThreadExecutor:
         self._submitted: MessageQueue[Task | None] = MessageQueue()  # None wakes the thread for shutdown
         self._messages: MessageQueue[WorkerMessage] = MessageQueue()
         self._is_stopping = False
-        self._silent_since: float | None = None  # time.monotonic(); None once the silence has been reported
+        # The `time.monotonic()` of the thread's last activity. None after a warning about a stall.
+        self._silent_since: float | None = None
 
     def has_room(self) -> bool:
         return self._reading is None and len(self._tasks) < self._max_in_progress
@@ -97,7 +98,7 @@ class ThreadExecutor:
             self._thread.join(STOP_SECONDS)
 
     def _warn_if_stalled(self) -> None:
-        """A thread cannot be killed, so a video that hangs can only be reported."""
+        """Warn once if the thread makes no progress. Unlike a process, a thread that hangs cannot be killed."""
         limit = self._processor.decider.run.stall_limit_seconds
         if self._silent_since is None or time.monotonic() - self._silent_since <= limit:
             return

@@ -64,7 +64,7 @@ class LoadModels:
 
 @dataclass(frozen=True)
 class ProbeDone:
-    """The model metadata is cached, unless `error` rejects the settings."""
+    """The reply to `ProbeModels`. `error` is set if the models cannot be built with the run's settings."""
 
     error: VideoFeaturesError | None = None
     findings: FindingsByKey = field(default_factory=dict)
@@ -85,7 +85,7 @@ class ReadProgress:
 
 @dataclass(frozen=True)
 class ReadWaiting:
-    """Decoding waits until an earlier task is computed. The task's index is None once decoding continues."""
+    """Decoding is paused until the earlier task `task_index` is computed. None means that decoding has resumed."""
 
     task_index: int | None
 
@@ -153,7 +153,8 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
         is_verbose: Whether the parent wants the log messages of the level DEBUG.
     """
     mark_as_own_process()
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to all processes; the parent handles it
+    # A terminal sends Ctrl-C to all processes. Only the parent handles it, and then stops the workers.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     if hasattr(signal, "SIGHUP"):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, _interrupt)  # so that partially written files are removed
@@ -161,7 +162,8 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
     channel = WorkerChannel(connection)
     channel.forward_logs()
     package_log = logging.getLogger(PACKAGE)
-    package_log.setLevel(logging.DEBUG if is_verbose else logging.WARNING)  # the parent logs the building itself
+    # Hide INFO messages while building the extractors, because the parent has already logged the same messages.
+    package_log.setLevel(logging.DEBUG if is_verbose else logging.WARNING)
     with suppress(KeyboardInterrupt, ChannelClosed, WorkerStopped):
         unblock_signals()
         request = channel.receive()
@@ -191,7 +193,8 @@ def _claim_device(config: WorkerConfig, name: str | None) -> Device:
     return device
 
 
-@cache  # after the probe, another GPU may have more free memory
+# Cached, so that the worker stays on the GPU where it probed the models, even if another now has more free memory.
+@cache
 def _get_default_device() -> Device:
     return available_devices()[0]  # not `choose_device(None)`: the parent has already warned about an unusable GPU
 
@@ -209,7 +212,7 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
 
 def _probe_models(config: WorkerConfig) -> ProbeDone:
     """Build the extractors on the run's first device, which probes their models and caches their metadata."""
-    # Any other error recurs when the parent builds them.
+    # Unexpected errors are only logged: the parent builds the extractors too, and then gets the same error.
     with log_and_ignore(Exception, log, "The models cannot be probed"), garbage_collection_paused():
         try:
             device = _claim_device(config, config.run.device_names[0])
@@ -243,7 +246,8 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     def report_computed(video: VideoInProgress) -> None:
         nonlocal last_computed
         progress = ComputeProgress(video.finished_seconds, video.duration_seconds)
-        if progress != last_computed:  # a repeated message would hide a model that hangs
+        # Send only changes. The parent detects a hanging model by the absence of messages.
+        if progress != last_computed:
             last_computed = progress
             send(progress)
 
@@ -255,6 +259,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
                 in_progress.append(processor.read(task, report, lambda index: send(ReadWaiting(index))))
                 send(VideoRead())
             else:
+                # No next video has arrived to fill the partial batches, so run them as they are.
                 processor.batches.flush_all()
                 if in_progress:
                     report_computed(in_progress[0])
@@ -284,7 +289,8 @@ def _send(channel: WorkerChannel, message: WorkerMessage) -> None:
     try:
         channel.send(message)
     except ChannelClosed:
-        raise KeyboardInterrupt from None  # not an error that would fail the video being read
+        # An ordinary exception would be caught and reported as a failure of the current video.
+        raise KeyboardInterrupt from None
     except Exception as error:
         if not isinstance(message, TaskDone):
             raise

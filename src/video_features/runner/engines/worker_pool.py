@@ -1,4 +1,4 @@
-"""The base class of executors whose workers may fail: the event loop, and which tasks are retried."""
+"""The base class of executors whose workers may fail. It runs the event loop and decides which tasks to retry."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ W = TypeVar("W", bound=Worker)
 class WorkerPool(ABC, Generic[W]):
     """An `Executor` that queues tasks for its workers, and retries a failed task if its worker may be at fault.
 
-    A worker may die for reasons unrelated to its tasks, so a death counts only against the suspected tasks.
+    When a worker dies, its tasks are retried. The death counts toward the retry limit only for the tasks that are
+    suspected of causing it.
 
     Args:
         on_worker_lost: Called with the tasks of a dead worker, whose outputs may be partially written.
@@ -36,7 +37,8 @@ class WorkerPool(ABC, Generic[W]):
     keeps_order = False
     is_remote: ClassVar[bool] = False
     worker_name: ClassVar[str]  # for messages
-    tries: ClassVar[int]  # deaths after which a suspected task fails
+    # A task fails after it is suspected of killing this many workers.
+    tries: ClassVar[int]
 
     def __init__(self, config: WorkerConfig, observer: Observer, on_worker_lost: WorkerLostCallback) -> None:
         self._config = config
@@ -78,7 +80,9 @@ class WorkerPool(ABC, Generic[W]):
         deadline = float("inf") if timeout is None else time.monotonic() + timeout
         had_room = self.has_room()
         while True:
-            if timeout != 0:  # a caller that only polls has more tasks to submit, which allows larger bundles
+            # With a timeout of 0, the caller is about to submit more tasks. Delay assigning, so that more tasks can be
+            # sent to a worker together.
+            if timeout != 0:
                 self._assign()
             if self._completed or self.is_idle():
                 break
@@ -92,18 +96,20 @@ class WorkerPool(ABC, Generic[W]):
         yield from completed
 
     def _handle_outcomes(self, worker: W, task: Task, outcomes: list[Outcome]) -> None:
-        """Complete a task, or queue it for another worker if this one may be at fault."""
+        """Complete a task. If it failed and `worker` may be at fault, queue the task for another worker instead."""
         outcomes = self._attribute(outcomes, worker)
         failure = next(filter(may_be_workers_fault, outcomes), None)
         if failure is None:
             has_succeeded = any(outcome.status == "done" for outcome in outcomes)
             if has_succeeded:
                 worker.clear_record()
+            # A success here shows that any workers that failed this task earlier were at fault.
             self._complete(task, outcomes, is_workers_fault=has_succeeded)
             return
         self._retries.note_failure(task, worker, describe_cause(failure))
         if self._retries.has_untried(task, self._list_usable_workers()):
             log.debug("%s; trying another %s than %s", failure.reason, self.worker_name, worker.name)
+            # An entry in `_deaths` marks the task as a retry.
             self._deaths.setdefault(task.index, 0)
             self._retries.extend([task])
         else:
@@ -140,7 +146,10 @@ class WorkerPool(ABC, Generic[W]):
     def _requeue(
         self, worker: W, tasks: Iterable[Task], suspects: Collection[Task] = (), cause: str = ""
     ) -> list[Task]:
-        """Queue and return the tasks of a worker that has ended, but fail the suspects that have no tries left."""
+        """Queue the tasks of a stopped worker for a retry, and return the queued tasks.
+
+        `suspects` are the tasks that may have killed the worker. A task fails once it has been a suspect `tries` times.
+        """
         retried: list[Task] = []
         for task in tasks:
             self._deaths.setdefault(task.index, 0)

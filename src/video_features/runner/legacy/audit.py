@@ -68,7 +68,7 @@ class LegacyOutputAudit:
         if not corrections and not may_have_defect:
             return False
         last_audit = self._find_last_audit(task, outcome)
-        # A release cannot have audited what it still got wrong itself.
+        # An audit by an older release could not detect the defects that were corrected after that release.
         audited_revision = FIRST_REVISION
         if last_audit is not None and last_audit.revision is not None:
             audited_revision = last_audit.revision
@@ -78,6 +78,7 @@ class LegacyOutputAudit:
             return False
         if last_audit is None:
             return True
+        # Audit again if the rule that selects the frames of a time range has changed since the last audit.
         return last_audit.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(metadata)
 
     def _find_last_audit(self, task: Task, outcome: Outcome) -> LoggedOutcome | None:

@@ -31,7 +31,7 @@ class LegacyChecker:
         return VideoProbe(task, extractor, self._source_fps, verdicts)
 
     def is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
-        """Return whether the run has to give an output a fingerprint, or audit the output for defects."""
+        """Return whether an output may have a defect of an older release, or lacks a fingerprint of its video."""
         key = extractor.name, entry.kind_text, os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
         if key not in self._may_have_defect:
             metadata = entry.to_metadata().as_json()

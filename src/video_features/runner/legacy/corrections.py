@@ -1,4 +1,4 @@
-"""The table of the corrections that have changed computed values. To add a correction, increment `REVISION`."""
+"""The bug fixes that have changed computed feature values. When you add a correction, increment `REVISION`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from .video_probe import VideoProbe
 
 @dataclass(frozen=True)
 class Correction:
-    """A change of the computed values.
+    """A bug fix that changed computed values, with the checks that find the saved outputs that it affects.
 
     Attributes:
         revision: The first `REVISION` that has the correction.

@@ -17,16 +17,18 @@ from ...storage.paths.locations import is_remote
 from .time_ranges import find_changed_range, has_legacy_ranges
 from .video_probe import VideoProbe
 
-MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly off
+# An output is defective if it has less than this share of the expected embeddings. Headers may be slightly off.
+MIN_STEP_RATIO = 0.95
 WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
 
-MAX_FPS_RATIO = 1.25  # between stored and actual frame rates; a misread rate is off by more, such as a factor of 2
+# The tolerated ratio between the stored and the actual frame rate. A misread rate is off by more, such as 2×.
+MAX_FPS_RATIO = 1.25
 CHECKED_FRAMES = 32  # enough to reach the first B-frames
 MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
 
 
 def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
-    """Return True if an output is worth checking. Remote videos and other tools' outputs (no `weights`) never are."""
+    """Return whether an output was decoded by older code. Remote videos and other tools' outputs are not checked."""
     return "weights" in metadata and has_legacy_reading(metadata) and not is_remote(task.video.path)
 
 
@@ -66,10 +68,12 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
             return "it trusted an inaccurate audio header"
         is_length_known = track.is_length_stated
     else:
-        has_fields = getattr(track, "fields", None) is not None
-        if stored_fps and has_fields and not 1 / MAX_FPS_RATIO < stored_fps / float(fps) < MAX_FPS_RATIO:
+        is_field_coded = getattr(track, "fields", None) is not None
+        if stored_fps and is_field_coded and not 1 / MAX_FPS_RATIO < stored_fps / float(fps) < MAX_FPS_RATIO:
             return f"it assumed {stored_fps:g} fps instead of {float(fps):g}"
-        gaps = getattr(track, "gaps", None)  # gaps yield no embeddings; None for stills, whose decoding is unchanged
+        # A gap in the timestamps yields no embeddings, so the count is predictable only without gaps. Image sequences
+        # have no `gaps` attribute, and need no check because their decoding has not changed.
+        gaps = getattr(track, "gaps", None)
         is_length_known = bool(getattr(extractor.settings, "extraction_fps", None) and gaps and not gaps.may_exist)
     if not is_length_known:
         return None
@@ -86,7 +90,7 @@ def _has_inaccurate_wav_header(source: MediaSource, track: Any) -> bool:
 
 
 def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
-    """Decode the first frames, to see whether they get other times than FFmpeg guesses."""
+    """Return whether the decoder now corrects the first frames' timestamps. Older releases used FFmpeg's guesses."""
     from ...media.video.video_track import VideoFileTrack  # imports FFmpeg
 
     if is_remote(probe.task.video.path) or "fps" not in features.record["source"]:

@@ -21,12 +21,14 @@ from .video_probe import VideoProbe
 def align_legacy_settings(
     stored: Provenance, current: Provenance, *, overwrite: bool
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the stored and the current settings to compare, without the differences that only a release caused."""
+    """Return the stored and the current settings, adjusted so that changes between releases cause no conflict."""
     old, new = stored.get_compared_settings(), current.get_compared_settings()
     if current.feature == "i3d" and stored.revision < PYTORCH_I3D_REVISION:
-        new.pop("configuration", None)  # marks an explicit default epsilon, which older releases ignored
+        # I3D has a `configuration` if the default epsilon was given explicitly. Older releases did not record this.
+        new.pop("configuration", None)
     recipe_has_changed = stored.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(current.feature, new)
-    if recipe_has_changed and not overwrite:  # `overwrite` recomputes, so that all outputs have the same settings
+    # Accept the recipe's old `tail`. With `overwrite`, keep the difference, so that the old outputs are recomputed.
+    if recipe_has_changed and not overwrite:
         old["tail"] = new["tail"]
     return old, new
 
@@ -68,7 +70,7 @@ def takes_task_from_checkpoint(extractor: Extractor) -> bool:
 
 
 def had_other_task(probe: VideoProbe, features: Features) -> bool:
-    """Whether the checkpoint's own language or task (translating) gives another transcript than the stored one."""
+    """Whether the language or translation task in Whisper's generation config would change the stored transcript."""
     transcriber = vars(probe.extractor.streams[0])["transcriber"]
     languages = set(features.record["source"].get("languages", ()))
     if transcriber.translate != vars(probe.extractor.settings)["translate"] and languages - {"en"}:

@@ -31,9 +31,9 @@ from ...settings.shared import get_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
-# How far rounding moves the norm of a unit vector, by the setting `dtype`
+# For each saved dtype, how far the norm of a unit vector may be from 1 because of rounding.
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
-# The built-in families whose sizes `ModelFamily` could apply in older releases; the others had their own code
+# The built-in families that older releases resized and cropped through `ModelFamily`. The others had their own code.
 LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "synchformer")
 
 
@@ -57,7 +57,11 @@ def had_padded_crop(extractor: Extractor) -> bool:
 
 
 def had_wrong_sizes(extractor: Extractor) -> bool:
-    """Whether `ModelFamily` made a plug-in's crop square, or did not apply `resize` to the shorter side."""
+    """Whether an older release resized or cropped this model's frames to the wrong size.
+
+    Its `ModelFamily.get_transform` made a non-square crop square, and did not always apply `resize` to the shorter
+    side. Families that did not use that method are not affected.
+    """
     settings = extractor.settings
     transform = extractor.streams[0].preprocess
     if not isinstance(settings, SizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
@@ -73,10 +77,10 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
         return False
     if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
         return False
-    own: ImageTransform = family(settings).transform
+    default_transform: ImageTransform = family(settings).transform
     if not isinstance(settings, ResizeSettings):
-        return settings.resized not in ((), own.resize)
-    return not is_square or own.longest is not None
+        return settings.resized not in ((), default_transform.resize)
+    return not is_square or default_transform.longest is not None
 
 
 def pools_unit_vectors(extractor: Extractor) -> bool:
@@ -99,7 +103,10 @@ def lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
 
 
 def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
-    """Whether more of the stored segments start at 0 than the table has now."""
+    """Whether an older release read the whole file in place of a segment that extends past the file's end.
+
+    Such a segment was stored with the start 0, so the output has more segments that start at 0 than the table has.
+    """
     num_stored = sum(start == 0 for start, _ in features.record["source"]["segments"])
     if not num_stored or probe.extractor.table is None or is_remote(probe.task.video.path):
         return False
@@ -108,11 +115,12 @@ def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
 
 
 def pools_predictions(extractor: Extractor) -> bool:
-    """Whether a time step's predictions are a mean. A clip model has one output for each step of `every` or `steps`."""
+    """Whether each time step's predictions are averaged over several model inputs."""
     if not extractor.predicts:
         return False
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     is_clip_model = takes_clips(extractor.settings, extractor.streams)
+    # With `every` or `steps`, a clip model runs once per time step, so there is nothing to average.
     return takes_mean or (SamplingChoices.from_settings(extractor.settings).has_steps and not is_clip_model)
 
 
@@ -122,7 +130,10 @@ def compares_pixels(extractor: Extractor) -> bool:
 
 
 class _DetailDetector(ChangeFilter):
-    """Notes whether it keeps a frame that older releases, which compared only cells, skipped."""
+    """Detects a frame that `min_change` keeps today, but that older releases skipped.
+
+    Older releases compared only a coarse grid of cells, and missed small changes.
+    """
 
     has_found_detail = False
 
@@ -134,7 +145,7 @@ class _DetailDetector(ChangeFilter):
 
 
 def skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
-    """Decode the video, without running the model, up to the first frame that was wrongly skipped."""
+    """Return whether an older release's `min_change` skipped a frame that is kept today. No model is run."""
     if is_remote(probe.task.video.path):
         return False
     with probe.task.open(probe.source_fps) as source:
@@ -172,7 +183,7 @@ def _install_detail_detectors(samplers: deque[VisualSampler]) -> None:
 
 
 def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:
-    """Give the sampler its next frame, or None at the end of the video."""
+    """Feed the sampler a frame, or None at the video's end, and return whether it has met a wrongly skipped frame."""
     sampled = sampler.finish() if frame is None else sampler.push(frame)
     list(sampled)  # runs the change filter
     assert isinstance(sampler.change_filter, _DetailDetector)

@@ -22,14 +22,15 @@ from .video_probe import VideoProbe
 log = logging.getLogger(__name__)
 
 NUM_COMPARED_STEPS = 3
-# Relative to the largest value. The output may come from another runtime, device or decoder.
+# Tolerances are relative to the largest feature value. They allow for another runtime, device or decoder.
 TOLERANCE = 5e-3
 LOW_PRECISION_TOLERANCE = 5e-2
-CONVERSION_TOLERANCE = 5e-4  # for the same pixels. It is also the rounding of float16
+# Used if the decoded pixels are known to be identical. It is just large enough for float16 rounding.
+CONVERSION_TOLERANCE = 5e-4
 
 
 def had_guessed_layout(extractor: Extractor) -> bool:
-    """Whether older releases inferred from shapes which values to save, or mixed the inputs of a batch."""
+    """Whether an older release may have saved the wrong tensor or axes for this model, or mixed up a batch's inputs."""
     return any(_had_guessed_stream_layout(extractor, stream) for stream in _list_deciding_streams(extractor))
 
 
@@ -44,9 +45,11 @@ def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     if probe is not None:
         is_repeatable = not probe.is_deferred and bool(probe.create_signature().samples)
         return is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
-    if extractor.feature in ("timm", "clip"):  # their layers came from the library
+    # Older releases took these models' layers from the model library, so only `pool` involved a guess.
+    if extractor.feature in ("timm", "clip"):
         return selection.pool is not None and not selection.has_layers
-    if extractor.feature == "hf_video":  # its settings include the default pool
+    # The settings of hf_video always have a pool: "mean" and "embedding" are its defaults.
+    if extractor.feature == "hf_video":
         return selection.has_layers or selection.pool not in ("mean", "embedding")
     return extractor.feature == "hf_image" and not selection.is_default
 

@@ -30,7 +30,7 @@ FLOAT_ERROR = Fraction(1, 100_000)  # seconds; the tolerance that the legacy rul
 
 
 class _LegacyRange(FrameRange):
-    """The rule for a `Video` or a list entry: the frames that start inside the range, without snapping."""
+    """The legacy rule for the time range of a `Video` or a list entry: select the frames that start inside it."""
 
     def position(self, start: Fraction, end: Fraction) -> RangePosition:
         if self.segment.start and start < self.segment.start:
@@ -42,14 +42,14 @@ class _LegacyRange(FrameRange):
 
 
 class _LegacySampledRange(_LegacyRange):
-    """The rule with `extraction_fps`: every frame that a tick selected."""
+    """The legacy rule with `extraction_fps`: keep every sampled frame, even if it starts outside the time range."""
 
     def position(self, start: Fraction, end: Fraction) -> RangePosition:
         return RangePosition.INSIDE
 
 
 class _LegacySegment(_LegacyRange):
-    """The rule for `segments`, which also includes a frame that covers most of the segment."""
+    """The legacy rule for `segments`: also select a frame that covers more than half of the segment."""
 
     def position(self, start: Fraction, end: Fraction) -> RangePosition:
         first, last = self.segment.overlap(start, end)
@@ -68,6 +68,7 @@ def has_legacy_ranges(metadata: Mapping[str, Any]) -> bool:
 
 def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
     """Return the first stored time range whose embeddings would get different frames under the current rule."""
+    # With the `segments` setting, sampling restarts in each segment. Otherwise there is a single time range.
     has_own_grid = "segments" in metadata["source"]
     segments = [source.segment]
     if has_own_grid:
@@ -99,15 +100,15 @@ def _read_presentation_times(identity: Identity, options: ReadOptions) -> FrameT
 
 
 def _used_frame_indices(extractor: Extractor, sampler: VisualSampler, times: FrameTimes) -> list[int]:
-    """Return the indices of the sampled frames, excluding those that fall in no window."""
+    """Return the indices of the sampled frames that are part of at least one model input."""
     indices = [int(frame.rgb) for frame in _sample_frames(sampler, times)]
     if any(stream.window.tail != "drop" for stream in extractor.all_streams()):
         return indices
     count_steps = partial(count_embeddings, extractor.streams, sampler)
-    # The fewest frames that give as many embeddings as all of them.
-    used = bisect_left(range(len(indices)), count_steps(len(indices)), key=count_steps)
+    # Find how many frames the full clips need. The frames after them are dropped.
+    num_used = bisect_left(range(len(indices)), count_steps(len(indices)), key=count_steps)
     windows = [stream.chain()[0].window for stream in extractor.streams]
-    return [index for k, index in enumerate(indices[:used]) if any(window.holds(k) for window in windows)]
+    return [index for k, index in enumerate(indices[:num_used]) if any(window.holds(k) for window in windows)]
 
 
 def _sample_frames(sampler: VisualSampler, times: FrameTimes) -> Iterator[Frame]:

@@ -1,4 +1,4 @@
-"""Access to the video behind an output, for the checks that its metadata cannot settle."""
+"""Gives access to an output's video, for checks that need more than the saved metadata."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ...inputs.tasks import Task
 
 @dataclass(frozen=True)
 class VideoProbe:
-    """A video, with the extractor that would process it and the frame rate given for stills.
+    """A video, the extractor that would process it, and the frame rate to assume if it is an image sequence.
 
     Attributes:
         recomputed_verdicts: The cache of `differs_when_recomputed`. The videos of one run and extractor share it.

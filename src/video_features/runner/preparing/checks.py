@@ -71,7 +71,8 @@ def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     ]
     probes = [stream.vf_model_slot.probe for stream in extractor.streams]
     if None not in shapes and any(probe is not None and not probe.has_fixed_size for probe in probes):
-        shapes = []  # the sink checks the shapes of each video
+        # The model's output shape may vary between videos, so the sink checks each video's shapes when writing.
+        shapes = []
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
 
 
@@ -80,13 +81,14 @@ def _describe_without_weights(extractor: Extractor) -> Provenance:
 
 
 def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extractor]) -> None:
-    """Raise MediaError if weights have to be downloaded although all inputs are local paths that do not exist."""
+    """Raise MediaError if no input file exists, so that a mistyped path does not start a download of weights."""
     items = [paths] if isinstance(paths, (str, os.PathLike)) else paths
-    if not isinstance(items, (list, tuple)) or not items:  # an iterator may be long
+    # An iterator is not checked, because that would consume it.
+    if not isinstance(items, (list, tuple)) or not items:
         return
     if not all(has_local_weights(extractor) for extractor in extractors) and all(map(_is_missing_file, items)):
         try:
-            identify(items[0])
+            identify(items[0])  # raises the usual error for a missing file
         except MediaError as error:
             raise MediaError(FileSuggester().annotate(to_message(error), str(items[0]))) from error
 

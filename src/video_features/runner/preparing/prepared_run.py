@@ -50,7 +50,7 @@ log = logging.getLogger(__name__)
 
 
 class NewFolders:
-    """The output folder and its parents, as far as they did not exist before the run."""
+    """Remembers which folders of the output path do not exist yet, so that a failed run can remove them again."""
 
     def __init__(self, root: Location | None) -> None:
         folders = (root, *root.parents) if isinstance(root, Path) else ()
@@ -121,7 +121,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         if checks_paths:
             check_inputs_before_download(request.videos, extractors)
         sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
-        config.with_weights(extractors)
+        config.with_weights(extractors)  # downloads and verifies the checkpoints
         link_code_versions(extractors, sink, run)
         config = replace(config, tracked={one.name: one.vf_tracked for one in extractors if one.vf_tracked is not None})
         known = None if sink.root is None else KnownVideos(run, features)
@@ -191,7 +191,7 @@ def _list_first_runs(extractors: Sequence[Extractor], devices: Sequence[Device])
 
 
 def _read_run_log(prepared: PreparedRun, shard: list[Video]) -> None:
-    """Read the earlier outcomes. Outcomes that other processes log after this call count as part of this run."""
+    """Read the outcomes of earlier runs, so that outcomes logged from now on can be recognized as new."""
     if prepared.run_log is None:
         return
     if prepared.inputs.total is not None:

@@ -43,7 +43,7 @@ class RunVideos:
         shard: The videos of this run's shard, or None if the list is streamed.
         total: The number of videos in the shard, if it is known before the run.
         folders: The folders of videos among the inputs.
-        has_unlisted_members: Whether the run will find videos in archives that no registered run has listed.
+        has_unlisted_members: Whether the inputs include archives whose videos become known only during the run.
         matches_labels_by_stem: Whether each label file applies only to the video with the same stem.
     """
 
@@ -74,7 +74,7 @@ class RunVideos:
         return iter_named_tasks(self.videos, self._request, self.folders, self._decider.known, warns=warns)
 
     def list_with_members(self) -> list[Video] | None:
-        """Return the videos, with each listed archive replaced by its members. None for a streamed list."""
+        """Return the videos, replacing each archive whose contents are known with its videos. None if streaming."""
         if not isinstance(self.videos, list):
             return None
         return expand_listed(self.videos, self._run.pattern)
@@ -82,8 +82,8 @@ class RunVideos:
     def restore_order(self, outcomes: Iterator[Outcome]) -> Iterator[Outcome]:
         """Yield the outcomes in input order, unless they come from worker processes or a streamed list.
 
-        A sequential archive is read in the order of its members. If the inputs have a different order, nothing is
-        yielded until the last video has finished.
+        An archive without random access, such as a .tar.gz, is read in its stored order. If the inputs have a different
+        order, nothing is yielded until the last video has finished.
         """
         videos = self.videos
         if (
@@ -112,7 +112,8 @@ class RunVideos:
 
     def _list_videos(self) -> list[Video]:
         videos = collect_request_videos(self._request, self.folders)
-        if self.folders:  # without the folders of frames, which are videos themselves
+        # A folder of frames is itself one video, so remove it from the folders of videos.
+        if self.folders:
             paths = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
             self.folders = [folder for folder in self.folders if str(folder) not in paths]
         if get_label_files(self._decider.extractors):
@@ -153,7 +154,7 @@ def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSet
 
 
 def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
-    """Return a request whose inputs can be iterated again, and the folders among the inputs.
+    """Return the request and its input folders. With `recursive` or `prune`, an input iterator becomes a list.
 
     With `prune`, also checks that the folders can be pruned.
     """
@@ -167,16 +168,20 @@ def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
 
 
 def collect_request_videos(request: Request, folders: Sequence[Location]) -> list[Video]:
-    """List a request's videos without duplicates, and check the columns of their rows and the folders to prune."""
+    """List a request's videos without duplicates.
+
+    Also checks the extra columns of videos that come from a table and, with `prune`, that no input folder is empty.
+    """
     run = request.run
     inputs = request.videos
     if request.uses_columns:
         inputs = check_distinct_rows(iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive))
-    elif isinstance(inputs, list):  # as from `read_list`
-        check = IgnoredColumnCheck()
+    # No model reads the extra columns. `IgnoredColumnCheck.add` warns if two rows differ only in these columns.
+    elif isinstance(inputs, list):
+        ignored_columns = IgnoredColumnCheck()
         for video in inputs:
             if isinstance(video, Video):
-                check.add(video, video.columns)
+                ignored_columns.add(video, video.columns)
     videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
     if run.prune:
         check_folders_have_videos(folders, videos)

@@ -10,7 +10,7 @@ from ...messages import Message, Setting
 from ...results import Features
 from ..legacy import VideoProbe
 
-# Settings that show in the file and folder names, the frame rate or the number of embeddings.
+# These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}
 
 

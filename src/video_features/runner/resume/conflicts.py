@@ -26,7 +26,7 @@ OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)
 ASSUME_UNCHANGED_HINT = Hint(
     "set {assume_unchanged} if the change does not affect the saved features", assume_unchanged=True
 )
-# The folder is not named as a setting: it is `output_path` in a config file, but `output` in `convert`.
+# The hint names no option, because the folder is `output_path` in a config file but `output` in `convert`.
 CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 
 
@@ -44,14 +44,15 @@ class SourceMatch(Enum):
 def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Content) -> SourceMatch:
     """Compare a stored source with a video. Its `content` is read only if the path or the modification time differs."""
     path = redact_location(stored.path)  # legacy metadata may contain credentials
-    has_same_state = is_unchanged(stored, current)
+    has_same_size_and_time = is_unchanged(stored, current)
     if path == current.path:
-        if has_same_state:
+        if has_same_size_and_time:
             match = SourceMatch.SAME
         else:
             match = SourceMatch.TOUCHED if is_same_content(stored, content) else SourceMatch.CHANGED
-    elif has_same_state and _is_same_file(path, current.path):
-        # Outputs record a link's own path, whereas legacy outputs recorded the path of the link's target.
+    elif has_same_size_and_time and _is_same_file(path, current.path):
+        # Two paths lead to the same file. If a symlink or a different spelling is the reason, report a move, so that
+        # the stored path is updated. Older releases recorded a symlink's target instead of its own path.
         has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
         is_respelled = fold_name(path) == fold_name(current.path)
         match = SourceMatch.MOVED if has_link or is_respelled else SourceMatch.SAME
@@ -67,8 +68,8 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
 def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
     """Return whether a stored source that has no SHA-256 is the file from which `content` was moved or copied.
 
-    If the stored file is gone, the matching name, size, time and samples suffice. If it still exists, both files are
-    hashed.
+    The caller has already compared the name, size, modification time and sampled bytes. If the stored file is gone,
+    that comparison is accepted as proof. If the file still exists, both files are hashed in full.
     """
     state = get_file_state(stored.path, stored)
     original = get_fingerprint(stored.path) if state is FileState.PRESENT else None
@@ -80,7 +81,8 @@ def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
 def _is_same_file(path: str, other: str) -> bool:
     try:
         return os.path.samefile(path, other)  # noqa: PTH121
-    except (OSError, ValueError):  # then their contents are compared
+    # The caller falls back to comparing the contents.
+    except (OSError, ValueError):
         return False
 
 
@@ -149,7 +151,7 @@ def describe_settings_conflict(
 
 
 def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
-    """Return whether a stored output conflicts with a run in a way that `assume_unchanged` covers."""
+    """Return whether only the model's code differs, with no sign of other results, so `assume_unchanged` applies."""
     if stored.model_label != current.model_label:
         return False
     old, new = _align_settings(stored, current, overwrite=False)
@@ -157,7 +159,7 @@ def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
 
 
 def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
-    """Return the compared settings for `TrackedModel.checkpoints`, if the stored output predates them."""
+    """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
     if stored.code is not None:
         return []
     return [f"weights of {key}" for key in current.weights if key.startswith(f"{current.feature}/")]
@@ -166,7 +168,7 @@ def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[
 def _align_settings(
     stored: Provenance, current: Provenance, *, overwrite: bool
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the stored and the current settings to compare, without the differences between linked versions."""
+    """Return the stored and the current settings to compare. Digests of equivalent code versions are left out."""
     old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)
     if old == new:
         return old, new
@@ -183,7 +185,8 @@ def _are_same_except_for_code(old: dict[str, Any], new: dict[str, Any], current:
     """Return whether the compared settings of a user's model differ in nothing but the digests of its code."""
     if current.code is None or "configuration" not in old or old.keys() != new.keys():
         return False
-    # Around the digest, `configuration` may have the digest of a checkpoint's config, which is not the user's code.
+    # `configuration` contains the digest of the code, and possibly the digest of a checkpoint's config. Only the
+    # characters of the code's digest may differ.
     before, digest, after = new["configuration"].partition(current.code.digest)
     if not re.fullmatch(re.escape(before) + "." * len(digest) + re.escape(after), str(old["configuration"])):
         return False
@@ -237,8 +240,8 @@ def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list
 def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
     """Return whether a user's model still gives the stored results for fixed inputs. True if that cannot be checked.
 
-    Legacy outputs have no signature. Signatures are also incomparable if `fast` has changed a setting on only one side,
-    except for `precision`, which signatures do not depend on.
+    A signature records a model's results for fixed test inputs. Legacy outputs have no signature. Signatures also
+    cannot be compared if `fast` has changed a setting other than `precision` in only one of the two runs.
     """
     replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
     if replaced_in_one - {"precision"}:
@@ -265,7 +268,7 @@ def _get_part_hashes(provenance: Provenance) -> str:
 
 
 def _describe_code(current: Provenance) -> str:
-    """Say where to look for a change that the stored metadata cannot locate."""
+    """Name the model's file or the model, for an error message that cannot say which part of the code changed."""
     names = () if current.code is None else current.code.part_names
     if names and names[0].endswith(".py"):
         return f"in {names[0]} or a module that it imports"
@@ -282,6 +285,7 @@ def _describe_change(key: str, old: Any, new: Any) -> str:
     if re.fullmatch("file [0-9a-f]{16}", str(old)):  # see `TrackedModel.file_settings`
         return Message("{} had a file with other content", Setting(key))
     old_text, new_text = _describe_value(old), _describe_value(new)
+    # Two different segment tables are both described as "a table".
     if old_text == new_text:
         return Message("{} had another table", Setting(key))
     return Message("{} was {} and is {}", Setting(key), old_text, new_text)
@@ -292,7 +296,8 @@ def _describe_value(value: Any) -> str:
         return "not set"
     if isinstance(value, list):
         return ",".join(map(_describe_value, value))
-    if isinstance(value, str) and value.startswith("table "):  # followed by its digest
+    # A segment table is stored as "table <digest>".
+    if isinstance(value, str) and value.startswith("table "):
         return "a table"
     return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
 

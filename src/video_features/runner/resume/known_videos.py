@@ -1,4 +1,4 @@
-"""`KnownVideos`: what an output folder already has of a run's videos, found by their content."""
+"""`KnownVideos`: finds the saved outputs of a video by its path or content, even after it was renamed or copied."""
 
 from __future__ import annotations
 
@@ -27,10 +27,13 @@ from ...storage.paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
-# A streamed list may have more videos than fit in memory. Beyond this limit, copies are extracted again.
+# A run that streams its video list remembers at most this many outputs, to bound its memory. Copies of further videos
+# are not recognized, and are extracted again.
 MAX_STREAMED_OUTPUTS = 500_000
-MAX_COPIES = 3  # outputs of one content that are tried, in case some are damaged
-SampleKey = tuple[int | None, str | None, str]  # the size, the sample digest and the time range
+# How many outputs of identical videos are remembered for reuse. Several are kept in case some are damaged.
+MAX_COPIES = 3
+# A cheap key for a video's content: its size in bytes, a digest of some of its bytes, and the time range.
+SampleKey = tuple[int | None, str | None, str]
 
 
 def open_run_index(run: RunSettings, features: Iterable[str], **options: bool) -> OutputIndex:
@@ -42,7 +45,7 @@ def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool)
     """List the outputs in a run's output folder, but not the unrelated folders beside them. See `list_outputs`."""
     assert run.output_path is not None
     try:
-        is_folder(run.output_path)
+        is_folder(run.output_path)  # raises if the path does not exist
     except VideoFeaturesError as error:
         if is_access_error(error):
             raise
@@ -71,15 +74,17 @@ class KnownVideos:
         self._run = run
         self._features = features
         self._index = index
-        # By sample key, so that a video is read in full only if a sample of it is known.
-        self._names = defaultdict[Hashable, dict[str | None, list[str]]](dict)  # with the model; then by SHA-256
-        self._listed_samples = set[Hashable]()  # whose outputs in the listing are among `_names`
+        # {(sample key, model label): {SHA-256: output names}}. The cheap key comes first, so that a video is hashed in
+        # full only if it may match a known video.
+        self._names = defaultdict[Hashable, dict[str | None, list[str]]](dict)
+        # The sample keys whose saved outputs have already been added to `_names`.
+        self._listed_samples = set[Hashable]()
         self._get_gone_sources = lru_cache(maxsize=MAX_STREAMED_OUTPUTS)(self._find_gone_sources)
         self._moved = set[SavedSource]()  # found at a new path during this run
         self._spellings = StoredSpellings()
 
     def list_outputs(self) -> OutputIndex:
-        """Return the index of the output folder, which the first call lists."""
+        """Return the index of the output folder. The folder is listed on the first call."""
         if self._index is None:
             self._index = self._open_index()
         return self._index
@@ -100,7 +105,7 @@ class KnownVideos:
             return OutputIndex(self._run.output_path, [])
 
     def list_sources_at(self, task: Task) -> list[SavedSource]:
-        """Return the files that had a task's path when its time range was extracted."""
+        """Return the recorded video files that have the same path and time range as the task."""
         assert task.identity is not None
         path, segment = task.identity.address, task.video.segment
         sources = self._get_nearby_sources(path).by_path.get((fold_name(path), segment), [])
@@ -108,7 +113,7 @@ class KnownVideos:
         return exact or [source for source in sources if self._spellings.is_same_path(source.path, path)]
 
     def list_unchanged_names(self, task: Task) -> list[str]:
-        """Return the names of the outputs that have a task's path, size, time and time range. This takes no I/O."""
+        """Return the names of the outputs that recorded the task's path, file size, mtime and time range."""
         assert task.identity is not None
         listing = self.list_outputs().listing
         entries = (
@@ -117,10 +122,11 @@ class KnownVideos:
         return [entry.name for entry in entries if describes_task(entry, task)]
 
     def list_holders(self, name: str) -> list[tuple[str, SavedSource]]:
-        """Return the files that have outputs under a name in any letter case, each with its spelling."""
+        """Return (stored output name, video file) for each file with outputs under `name`, ignoring letter case."""
         return self._get_nearby_sources(name).by_name.get(name.casefold(), [])
 
     def _get_nearby_sources(self, name: str) -> _SourceTables:
+        """Return look-up tables that include at least the videos with this path or output name."""
         listing = self.list_outputs().listing
         videos = [] if listing.is_complete else listing.list_videos(listing.lookup.find_names([name]))
         return self._all_sources if listing.is_complete else _SourceTables(videos)
@@ -148,20 +154,21 @@ class KnownVideos:
         return next(filter(qualified.fullmatch, names), None)
 
     def find_origin(self, task: Task) -> SavedSource | None:
-        """Return the file that a video was before it was moved or renamed, if its SHA-256 proves that."""
+        """If the task's video was moved or renamed, return the record of its old file. Otherwise return None."""
         fingerprint = task.fingerprint
         if not self.list_outputs().listing.lookup.find_sample(fingerprint.sample_digest):
             return None
         for source in self.list_sources_at(task):
             if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
-                return source  # renamed to another letter case, although its old path still opens it
+                # Only the letter case has changed. On a case-insensitive file system, the old path still exists.
+                return source
             is_recorded_here = source.metadata.path == fingerprint.identity.address
             if is_recorded_here and is_unchanged(source.metadata, fingerprint) and not source.is_gone:
-                return None
+                return None  # the video is still where it was recorded
         return self._find_gone_original(task)
 
     def _find_gone_original(self, task: Task) -> SavedSource | None:
-        """Return a file with the task's content that has left its path, and is not yet another video's origin."""
+        """Return a missing file with the task's content, unless the file was already matched to another moved video."""
         fingerprint = task.fingerprint
         gone = self._get_gone_sources(_get_task_key(task))
         if not gone:
@@ -176,9 +183,10 @@ class KnownVideos:
         return None
 
     def list_former_names(self, task: Task, origin: SavedSource | None, model_label: str) -> list[str]:
-        """Return the names of a model's outputs from before a video was renamed. Identical files do not count."""
+        """Return the output names that a video had before it was renamed, but not the names of its copies."""
         identity = task.fingerprint.identity
-        if task.video.id not in (None, identity.name):  # the outputs may belong to another row of the same video
+        # A table may list one file under several IDs, so outputs with another name may belong to another row.
+        if task.video.id not in (None, identity.name):
             return []
         sources = self._list_sources_with_sample(_get_task_key(task))
         paths: set[str] = set()
@@ -191,7 +199,7 @@ class KnownVideos:
         return [output.name for source in former for output in source.outputs if output.model_label == model_label]
 
     def note_move(self, updated_name: str | None, origin: SavedSource | None) -> None:
-        """Record that a moved video has been found, so that its old file is not taken for another video's origin."""
+        """Record that a moved video has been found, so that no other video is matched to the same old file."""
         if origin is not None:
             self._moved.add(origin)
         if updated_name is not None and self._index is not None:  # a later listing will already show the move
@@ -223,10 +231,11 @@ class KnownVideos:
 
     @cached_property
     def _listed_keys(self) -> set[int]:
+        # The key 0 marks an entry that is not in the catalog.
         return {output.entry.key for output in self.list_outputs().listing.outputs} - {0}
 
     def _find_gone_sources(self, sample_key: SampleKey) -> dict[Hashable, list[SavedSource]]:
-        """Return the files with this sample that are gone, each under (SHA-256, mtime) and under (SHA-256, None)."""
+        """Return the missing files with this sample key. Each is listed under (SHA-256, mtime) and (SHA-256, None)."""
         gone = defaultdict[Hashable, list[SavedSource]](list)
         for source in self._list_sources_with_sample(sample_key):
             if source.is_gone and not source.is_former:
@@ -235,7 +244,7 @@ class KnownVideos:
         return gone
 
     def _list_sources_with_sample(self, key: SampleKey) -> list[SavedSource]:
-        """Return the files whose SHA-256 is known. Of the names of one video, the latest comes last."""
+        """Return the recorded files with this sample key and a known SHA-256. A renamed video's latest file is last."""
         listing = self.list_outputs().listing
         videos = sorted(listing.list_videos(listing.lookup.find_sample(key[1])), key=lambda video: video.path)
         sources = [source for video in videos for source in video.sources if source.metadata.sha256]
@@ -245,7 +254,7 @@ class KnownVideos:
 
 
 class _SourceTables:
-    """The files of some videos, by path and time range, and by output name, both case-folded."""
+    """Look-up tables of recorded video files: by path and time range, and by output name. Keys are case-folded."""
 
     def __init__(self, videos: Iterable[SavedVideo]) -> None:
         self.by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)

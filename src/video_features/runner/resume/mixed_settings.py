@@ -22,7 +22,8 @@ from .update_decision import Decision, UpdateDecider, Verb
 
 log = logging.getLogger(__name__)
 
-MAX_SAMPLED_OUTPUTS = 8  # of a folder that the run has no other reason to list, as for URLs and arrays
+# If the run has not listed the output folder anyway, as with URL inputs, only this many outputs are compared.
+MAX_SAMPLED_OUTPUTS = 8
 # These settings select a track, a region or a language, so they may differ within a dataset.
 PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
 MATCH_HINT = Hint("run again with the saved outputs' settings and {overwrite}", overwrite=True)
@@ -38,16 +39,17 @@ class _Comparison(NamedTuple):
 
 
 class MixedSettingsNotice:
-    """Warns once per run, unless most outputs of the model already have the run's settings.
+    """Warns once if a run's settings differ from the settings of at least half of the model's saved outputs.
 
-    The warning comes before the first new video is extracted. A run with `overwrite` may yet replace the other outputs,
-    so it warns at its end, if some are left. A run that only skips videos compares nothing.
+    The warning is logged before the first new video is extracted. A run with `overwrite` may still replace the
+    differing outputs, so it warns at the end, and only if some remain. A run that skips every video never warns.
     """
 
     def __init__(self, decider: UpdateDecider) -> None:
         self._decider = decider
         self._compared_names = set[str]()
-        self._overwritten_names: list[str] = []  # of the extractors that `finish` compares again
+        # The names of the extractors whose outputs `finish` must compare again.
+        self._overwritten_names: list[str] = []
         self._has_warned = False
 
     def add(self, decision: Decision) -> None:
@@ -56,7 +58,8 @@ class MixedSettingsNotice:
         for name, action in decision.actions.items():
             if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
                 continue
-            is_repair = action.match is not None and not overwrites  # of an output that has the run's settings
+            # Without `overwrite`, an existing output is rewritten only if it already has the run's settings.
+            is_repair = action.match is not None and not overwrites
             if is_repair:
                 continue
             self._compared_names.add(name)
@@ -91,7 +94,7 @@ class MixedSettingsNotice:
             return _Comparison()
         exempt = list(PER_VIDEO_SETTINGS)
         if not run.show_pred:
-            exempt.append("pred_texts")  # they change no embedding
+            exempt.append("pred_texts")  # prompts do not affect the embeddings
         with log_and_ignore(OutputError, log, "Cannot compare the settings of %s with the saved ones", name):
             if not known.is_listed:
                 sample = list_first_outputs(run.output_path, get_model_folder(provenance), MAX_SAMPLED_OUTPUTS)
@@ -113,7 +116,7 @@ def _compare_outputs(
 
     Args:
         exempt: The settings that may differ.
-        only_existing: Take no example from a renamed or deleted video, whose outputs no run can replace.
+        only_existing: Choose the example among videos that still exist, because only their outputs can be recomputed.
     """
     outputs = index.listing.outputs
     positions_by_kind = defaultdict[str, list[int]](list)
@@ -160,7 +163,8 @@ def _describe_difference(stored: OutputMetadata, run: Provenance, exempt: list[s
 
 
 def _has_segment_table(settings: dict[str, Any]) -> bool:
-    return str(settings.get("segments")).startswith("table ")  # followed by its digest
+    # A segment table is stored as "table <digest>".
+    return str(settings.get("segments")).startswith("table ")
 
 
 def _without_settings(provenance: Provenance, names: list[str]) -> Provenance:

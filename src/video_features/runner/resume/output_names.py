@@ -1,4 +1,4 @@
-"""`OutputNames`: gives output names that no other video has to the videos of a tree or a list, and to links."""
+"""`OutputNames`: chooses unique output names for videos whose file names may collide, as in a folder tree."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ log = logging.getLogger(__name__)
 
 
 class OutputNames:
-    """Proposes names from a listing of the output folder. The update decision checks them against the files.
+    """Proposes output names from a listing of the output folder. `UpdateDecider` later checks that they are free.
 
     Args:
         folders: The folders among the run's inputs.
-        videos: The run's videos. An iterator is not consumed.
+        videos: The run's videos, used to detect repeated file names. An iterator is ignored, so as not to consume it.
         is_list: Whether the videos come from a list file, in which file names may repeat across folders.
-        warns: Whether to report the first listed video whose name a previous run gave to another video.
+        warns: Whether to warn, once, if a video from a list file gets a longer name because its own name is taken.
     """
 
     def __init__(
@@ -59,11 +59,16 @@ class OutputNames:
         self._folders = folders
         self._videos = videos if isinstance(videos, Sequence) else ()
         self._warns = warns
-        self._is_list = is_list and not run.streams_list and run.input_root is None
+        # Videos from a list file get longer names if their file names collide. This is not done for a streamed list, or
+        # with `input_root`, where the relative path is already the name.
+        self._may_lengthen_names = is_list and not run.streams_list and run.input_root is None
         self._assigned_names = set[str]()
 
     def choose_name(self, task: Task) -> Task:
-        """Return the task with the name that its outputs already have or, if it has a choice, with a free one."""
+        """Return the task with the name of its existing outputs, or else with the first free candidate name.
+
+        The remaining candidates become `spare_names`, in case another process takes the chosen name first.
+        """
         if task.identity is None or task.video.id is not None:
             return task
         if task.identity.is_stills and task.is_local:
@@ -75,8 +80,8 @@ class OutputNames:
         if name is None:
             name = self._choose_new_name(task, candidates)
         self._assigned_names.add(name.casefold())
-        later = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
-        return replace(task, name=name, spare_names=tuple(later))
+        spare_names = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
+        return replace(task, name=name, spare_names=tuple(spare_names))
 
     def _find_existing_name(self, task: Task, candidates: Sequence[str]) -> str | None:
         """Return a name under which the task's path already has outputs, preferably one of the candidates."""
@@ -87,17 +92,21 @@ class OutputNames:
         return None
 
     def _choose_new_name(self, task: Task, candidates: Sequence[str]) -> str:
-        """Return the first free candidate, or the last candidate if none is free. A link keeps its legacy name."""
+        """Return the first free candidate name, or the last candidate if none is free.
+
+        A symlink whose outputs an older release saved keeps the name of those outputs.
+        """
         name = self._find_legacy_link_name(task, candidates)
         if name is None:
             free_names = (candidate for candidate in candidates if self._is_free(candidate, task))
             name = next(free_names, candidates[-1])
-        if self._is_list and name != candidates[0]:
+        if self._may_lengthen_names and name != candidates[0]:
             self._warn_about_taken_name(task, candidates[0], name)
         return name
 
     def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
-        if not self._warns or taken.casefold() in self._assigned_names:  # one list may well repeat a file name
+        # Repeated file names within one list are normal. Warn only if an earlier run took the name.
+        if not self._warns or taken.casefold() in self._assigned_names:
             return
         holders = self._known.list_holders(taken)
         if holders:
@@ -110,7 +119,10 @@ class OutputNames:
             log.warning("%s", escape_unprintable(text))
 
     def _choose_link_or_target(self, task: Task) -> Task:
-        """Name a linked folder of frames after its target if legacy outputs do, or if the link's name is not unique."""
+        """For a symlink to a folder of frames, choose between the link's name and the target's name.
+
+        Existing outputs keep their name. Otherwise the link's name is used, unless several inputs have that name.
+        """
         assert task.identity is not None
         target = Path(canonical_location(task.identity.address))
         if target.name == task.identity.name or not target.is_dir():
@@ -120,7 +132,8 @@ class OutputNames:
         for option in (task, named_after_target):
             if self._has_outputs_of(option, target):
                 return option
-        if self._run.input_root is not None or self._list_candidate_names(task):  # its folders make the name unique
+        # In these cases, the output name can include parent folders to make it unique.
+        if self._run.input_root is not None or self._list_candidate_names(task):
             return task
         if self._file_name_counts[task.identity.name] > 1 and task.name not in self._list_names_at_path(task):
             return named_after_target
@@ -129,8 +142,8 @@ class OutputNames:
     def _has_outputs_of(self, task: Task, target: Path) -> bool:
         """Return whether the outputs under one of a task's names belong to the folder `target`, or to a link to it."""
         for name in self._list_candidate_names(task) or [task.name]:
-            for held, source in self._known.list_holders(name):
-                if held == name and canonical_location(source.path) == str(target):
+            for stored_name, source in self._known.list_holders(name):
+                if stored_name == name and canonical_location(source.path) == str(target):
                     return True
         return False
 
@@ -140,14 +153,14 @@ class OutputNames:
         return Counter(path.name for path in paths)
 
     def _list_names_at_path(self, task: Task) -> list[str]:
-        """Return the output names of the file that is or was at a task's path, preferably of one that still exists."""
+        """Return the output names recorded for the task's path. If several files had it, prefer the existing file."""
         current = [source for source in self._known.list_sources_at(task) if not source.is_former]
         if len(current) > 1:
             current.sort(key=lambda source: source.is_gone)
         return [output.name for output in current[0].outputs] if current else []
 
     def _list_names_of_alias(self, task: Task) -> list[str]:
-        """Return the names of a member's legacy outputs, which have recorded its name in another encoding."""
+        """Return the output names of an archive member whose file name an older release decoded differently."""
         assert task.identity is not None
         alias = None if task.packed is None else task.packed.members[0].alias
         if alias is None:
@@ -157,12 +170,12 @@ class OutputNames:
         return self._list_names_at_path(replace(task, identity=replace(task.identity, address=address)))
 
     def _find_legacy_link_name(self, task: Task, candidates: Sequence[str]) -> str | None:
-        """Return the name of a link's legacy outputs, which have the path of its target."""
+        """Return the name of a symlink's outputs from an older release, which recorded the link's target path."""
         assert task.identity is not None
         target = canonical_location(task.identity.address)
         for name in candidates:
             holders = self._known.list_holders(name)
-            has_outputs = any(held == name and source.metadata.path == target for held, source in holders)
+            has_outputs = any(stored_name == name and source.metadata.path == target for stored_name, source in holders)
             if has_outputs and target != task.identity.address and name.casefold() not in self._assigned_names:
                 return name
         return None
@@ -177,14 +190,15 @@ class OutputNames:
             return self._list_archive_member_names(task)
         if is_series_path(task.video.path) and task.identity.is_stills and self._run.input_root is None:
             return self._list_series_names(task, Path(task.identity.address))
-        if not self._run.recursive and not self._is_list:
+        if not self._run.recursive and not self._may_lengthen_names:
             return []
         parent = self._find_parent(task.video.path)
         if parent is not None:
             name = (parent / task.name).as_posix() if self._run.input_root is None else task.name
             with_suffix = name + posixpath.splitext(task.video.shown)[1]
             return [name, with_suffix, f"{with_suffix}-{short_hash(task.identity.address, DIGEST_DIGITS)}"]
-        if self._is_list and not is_http_url(task.identity.address):  # the address of such a URL lacks its query
+        # HTTP URLs are excluded: their recorded address omits the query string, so it may not be unique.
+        if self._may_lengthen_names and not is_http_url(task.identity.address):
             return list_qualified_names(task.name, task.identity.address)
         return []
 
@@ -199,11 +213,16 @@ class OutputNames:
         for folder in self._folders:
             parent = relative_parent(folder, path)
             if parent is not None:
-                return PurePosixPath(split_location(folder)[1].lstrip(".") if len(self._folders) > 1 else "", parent)
+                # With several input folders, the name starts with the name of the input folder.
+                prefix = split_location(folder)[1].lstrip(".") if len(self._folders) > 1 else ""
+                return PurePosixPath(prefix, parent)
         return None
 
     def _list_series_names(self, task: Task, path: Path) -> list[str]:
-        """Return the possible names of an image series: `walk` (its folder), `walk_flow_x`, and a name with a hash."""
+        """Return the candidate names of an image sequence.
+
+        For `walk/flow_x_%05d.jpg`, they are `walk`, `walk_flow_x`, and `walk_flow_x` with a hash of the path.
+        """
         name = task.name
         if self._run.recursive and len(self._folders) == 1:
             parent = relative_parent(self._folders[0], str(Path(task.video.path).parent))
@@ -219,9 +238,10 @@ class OutputNames:
         holders = self._known.list_holders(name)
         if not holders:
             return not any(map(self._known.list_holders, get_colliding_names(folded)))
+        # A name that has outputs is available only to the same video, after it was moved or copied.
         return all(
-            held == name and self._may_leave_name(source) and _may_have_content(task, source)
-            for held, source in holders
+            stored_name == name and self._may_leave_name(source) and _may_have_content(task, source)
+            for stored_name, source in holders
         )
 
     def _may_leave_name(self, source: SavedSource) -> bool:

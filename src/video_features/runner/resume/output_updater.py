@@ -1,6 +1,6 @@
 """Carries out the actions that need no model: it writes a moved video's new path, or copies an output.
 
-Each action is one atomic write under the video's claim, so a kill leaves nothing to repair.
+Each action is one atomic write, made while the video is claimed, so a killed process leaves nothing to repair.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from .update_decision import Action, Decision, UpdateDecider, Verb
 
 log = logging.getLogger(__name__)
 
-MAX_UNSAVED_FINGERPRINTS = 1000  # the most that a killed run has to recompute
+# New fingerprints are saved in batches of this size, which limits the work that a killed run loses.
+MAX_UNSAVED_FINGERPRINTS = 1000
 
 
 def _needs_sha256(metadata: OutputMetadata) -> bool:
@@ -44,7 +45,10 @@ class OutputUpdater:
         self._unsaved_fingerprints = 0
 
     def carry_out(self, decision: Decision) -> dict[str, Outcome]:
-        """Return the outcomes of all features that need no model. The caller must hold the task's claim."""
+        """Carry out the UPDATE and COPY actions, and return the outcomes of all features that need no extraction.
+
+        The caller must have claimed the task.
+        """
         task = decision.task
         outcomes = {}
         for extractor in self._decider.extractors:
@@ -133,7 +137,7 @@ class OutputUpdater:
             fingerprints.add(metadata.source, sample_digest, sha256)
             self._unsaved_fingerprints += 1
             if self._unsaved_fingerprints % MAX_UNSAVED_FINGERPRINTS == 0:
-                self.close()
+                self.close()  # only saves the fingerprints; the updater remains usable
         return fingerprints.complete(metadata.source)
 
     def close(self) -> None:

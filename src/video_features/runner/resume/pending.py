@@ -28,7 +28,7 @@ from .output_names import OutputNames
 
 @dataclass(frozen=True)
 class UnfinishedOutput:
-    """An output that has failed, with the reason, or is still to be extracted, perhaps by a known process."""
+    """An output that has failed or is pending. `failure` is the reason, and `holder` the process working on it."""
 
     video: Video
     provenance: Provenance
@@ -44,7 +44,7 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
             logged = group.get_latest_outcome(expected.video)
             if logged is not None and logged.status == "failed":
                 if expected.saved_video is not None and expected.outputs and not expected.saved_video.is_changed:
-                    continue  # the run had other settings, and was refused
+                    continue  # the video has valid outputs; a run with conflicting settings logged the failure
                 reason = strip_location(logged.reason, logged.location)
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
@@ -56,7 +56,8 @@ def _iter_pending(index: OutputIndex, group: RunGroup, pending: Sequence[Expecte
     """Yield the outputs of pending videos. For a local video, include the process that has claimed it, if any."""
     local = []
     for expected in pending:
-        if is_remote(expected.video.path):  # naming its outputs would take a request
+        # Finding the claim needs the output name, which for a remote video would cost a network request.
+        if is_remote(expected.video.path):
             yield UnfinishedOutput(expected.video, group.provenance)
         else:
             local.append(expected)
@@ -68,7 +69,7 @@ def _iter_pending(index: OutputIndex, group: RunGroup, pending: Sequence[Expecte
 
 
 def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> Iterator[Task]:
-    """Yield the videos where they are now, with the output names that they have or that their runs would give them."""
+    """Yield a task for each video, with its current path and its existing or future output name."""
     by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
         task = _create_task_without_naming(expected)
@@ -83,17 +84,18 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
 
 
 def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
-    """Return a video's task, or None if its output name has to be chosen as its run would choose it."""
+    """Return a video's task if its output name is already known. Returns None if `OutputNames` must choose it."""
     video, saved_video = expected.video, expected.saved_video
     if not expected.outputs:
         if is_whole_archive(video) and find_sequential_archive(video.path) is not None:
-            # One task stands for all members that no run has reached, so that the archive is not read here.
+            # Listing this archive would mean reading all of it, so one task represents all of its unprocessed videos.
             name = Path(video.shown).name
             return Task(video, 0, name, Identity(name, video.shown, video.shown))
         return None
     name = expected.outputs[0].name
     if is_redacted(video.path) and split_member_path(video.path) is not None:
-        # The logged URL lacks its query, so the archive cannot be opened.
+        # The query string, which may hold credentials, was removed from the logged URL, so the archive cannot be
+        # opened.
         return Task(video, 0, name, identify(video.path))
     if saved_video is None or not saved_video.sources[0].metadata.is_local:
         return None

@@ -1,4 +1,4 @@
-"""`PredictedFolder`: an output folder as it would be after some decisions. A dry run uses it instead of writing."""
+"""`PredictedFolder`: simulates in memory how a run would change its output folder, for a dry run."""
 
 from __future__ import annotations
 
@@ -32,12 +32,14 @@ class PredictedFolder:
 
     Attributes:
         has_outputs: Whether the real folder has any outputs.
-        decider: Decides as the run would. Weights that are not on this machine are assumed to be the saved ones.
+        decider: Makes the same decisions as the real run. Weights that are not downloaded yet are assumed to match the
+            weights of the saved outputs.
     """
 
     def __init__(self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str]) -> None:
         self._run = run
-        self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)  # with the model's label
+        # Keyed by (output name, model label).
+        self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)
         self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
         has_folder = run.writes_files and run.output_path is not None
         saved_outputs = list_run_outputs(run, features, with_unfinished=True) if has_folder else []
@@ -63,7 +65,7 @@ class PredictedFolder:
         return OutputIndex(self._run.output_path, [output for named in self._by_name.values() for output in named])
 
     def apply(self, decision: Decision, names: Collection[str]) -> None:
-        """Carry out the actions of the extractors with these names."""
+        """Simulate the decision's actions for the extractors in `names`."""
         if not self.has_outputs or self.decider.known is None:
             return
         for extractor in self.decider.extractors:
@@ -88,8 +90,8 @@ class PredictedFolder:
             source = replace(source, segments=saved.segments, sha256=saved.sha256)
             if action.verb is Verb.UPDATE:
                 former_paths = tuple(saved.known_paths)
-        others = [path for path in former_paths if path != source.path]
-        source = replace(source, sample_digest=task.fingerprint.sample_digest, former_paths=others or None)
+        old_paths = [path for path in former_paths if path != source.path]
+        source = replace(source, sample_digest=task.fingerprint.sample_digest, former_paths=old_paths or None)
         outputs.append(_PredictedOutput(task.name, OutputMetadata(provenance, source, {}), format.suffix, contents))
 
     def remove(self, outputs: Iterable[SavedOutput]) -> None:
@@ -98,7 +100,11 @@ class PredictedFolder:
 
 
 def _is_replaced_by(output: SavedOutput, format: Format | DatasetFormat) -> bool:
-    """Of the outputs with one name and model, all array formats share a sidecar. Each dataset format has its own."""
+    """Return whether writing in `format` would replace an existing output of the same video and model.
+
+    Per-video array formats replace each other, because they share one sidecar file. A dataset format, such as Parquet,
+    replaces only outputs in that same format.
+    """
     if isinstance(format, DatasetFormat):
         return output.suffix == format.suffix
     return not isinstance(output, DatasetOutput)

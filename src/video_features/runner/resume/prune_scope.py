@@ -1,4 +1,4 @@
-"""`PruneScope`: what the input folders of a run prove about the files that its output folder has recorded."""
+"""`PruneScope`: checks that a recorded video is really gone from the input folders before its outputs are pruned."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ PathParts = tuple[str, ...]
 
 
 class PruneScope:
-    """The files that a run may prune: those in its folders, and those that were there before a folder moved."""
+    """Limits pruning to videos that were in the run's input folders, or in a former location of these folders."""
 
     def __init__(self, index: OutputIndex, folders: Sequence[Location], run: RunSettings) -> None:
         self._videos = index.videos
@@ -54,10 +54,11 @@ class PruneScope:
         if not source.metadata.is_local:
             return False
         member = split_member_path(source.path)
-        if member is not None and os.path.lexists(member.archive):  # the archive may be an incomplete copy
+        # Never prune a member of an archive that still exists: the archive may be only partly copied.
+        if member is not None and os.path.lexists(member.archive):
             return False
         state = get_file_state(source.path, source.metadata)
-        # Where letter case is ignored, a former spelling still opens the file.
+        # On a case-insensitive file system, the old path still opens a file whose name has only changed case.
         is_respelled = source.is_former and StoredSpellings().get(source.path) != source.path
         if state is FileState.UNKNOWN or (state is FileState.PRESENT and not is_respelled):
             return False
@@ -66,8 +67,9 @@ class PruneScope:
     def _would_be_scanned(self, source: SavedSource, *, is_member: bool) -> bool:
         """Return whether the run's scan covers the place where a missing file was, and its disk is mounted."""
         for root in self._roots:
-            for name in self._list_places(source, root):
-                path = Path(get_holding_file(str(root.joinpath(*name))))  # a scan finds a member by its archive
+            for relative_parts in self._list_places(source, root):
+                # For an archive member, the scan must cover the archive file.
+                path = Path(get_holding_file(str(root.joinpath(*relative_parts))))
                 if is_member and os.path.lexists(path):  # the archive has moved with its folder
                     return False
                 coverage = get_scan_coverage(
@@ -78,7 +80,7 @@ class PruneScope:
         return False
 
     def find_files(self, content: SourceMetadata) -> set[str] | None:
-        """Return the paths that may have this content, in the folders or in the index. None if that is unknown."""
+        """Return the paths of existing files that may have this content, or None if the folders cannot be read."""
         if self._files_by_size is None:
             return None
         by_sample = self._group_by_sample(content.size_bytes)
@@ -86,7 +88,7 @@ class PruneScope:
         return {path for sample in samples for path in by_sample.get(sample, ())}
 
     def _read_samples(self, size: int | None) -> dict[str | None, list[str]]:
-        """Return the paths with a size by their sample digest, which is None if a file cannot be read."""
+        """Group the files of `size` bytes by the digest of their sampled bytes. Unreadable files have the key None."""
         assert self._files_by_size is not None
         by_sample = defaultdict[str | None, list[str]](list)
         for path in self._files_by_size.get(size, ()):
@@ -147,7 +149,7 @@ class PruneScope:
 
     @cached_property
     def _videos_by_folder(self) -> Counter[Path]:
-        """How many files with outputs are, or were last, below each folder."""
+        """For each folder, the number of videos with outputs whose last known path is in it or in a subfolder."""
         parents = Counter(os.path.dirname(path) for path in {video.path for video in self._videos})  # noqa: PTH120
         counts = Counter[Path]()
         for parent, count in parents.items():
@@ -156,38 +158,39 @@ class PruneScope:
         return counts
 
     def _list_places(self, source: SavedSource, root: Path) -> list[PathParts]:
-        """Return where below a folder a file would be, given that the folder may have moved."""
+        """Return the paths, relative to `root`, where a recorded file would be now. `root` itself may have moved."""
         parts, root_parts = tuple(split_path(source.path)), tuple(split_path(str(root)))
         places = [_strip_prefix(parts, root_parts)]
+        # Where the file would be if it had moved together with the output folder.
         beside_outputs = tuple(split_path(get_relative_location(source.outputs[0]) or ""))
-        for former, is_evident in self._get_former_roots(root_parts).items():
-            name = _strip_prefix(parts, former)
-            if is_evident or beside_outputs == root_parts + name:
-                places.append(name)
-        return [name for name in places if name]
+        for former_root, has_moved_entirely in self._get_former_roots(root_parts).items():
+            relative_parts = _strip_prefix(parts, former_root)
+            if has_moved_entirely or beside_outputs == root_parts + relative_parts:
+                places.append(relative_parts)
+        return [relative_parts for relative_parts in places if relative_parts]
 
     def _find_former_roots(self, root: PathParts) -> dict[PathParts, bool]:
-        """Return the folders from which videos have moved to the same place in `root`.
+        """Return the folders from which videos have moved into `root` while keeping their relative paths.
 
-        The value is True if the whole folder has evidently moved: it is gone, and most of its videos are in `root`.
+        Each folder maps to True if it has moved as a whole: it no longer exists, and most of its videos are in `root`.
         """
         moved: Counter[PathParts] = Counter()  # the number of videos, by former folder
         folder_paths: dict[PathParts, str] = {}
         for video in self._videos:
-            name = _strip_prefix(tuple(split_path(video.path)), root)
-            if not name or video.is_missing:
+            relative_parts = _strip_prefix(tuple(split_path(video.path)), root)
+            if not relative_parts or video.is_missing:
                 continue
             for path in video.former_paths:
                 parts = tuple(split_path(path))
-                if parts[-len(name) :] == name:
-                    former = parts[: -len(name)]
-                    moved[former] += 1
-                    folder_paths[former] = path[: -len("/".join(name))]
+                if parts[-len(relative_parts) :] == relative_parts:
+                    former_root = parts[: -len(relative_parts)]
+                    moved[former_root] += 1
+                    folder_paths[former_root] = path[: -len("/".join(relative_parts))]
         missing = [tuple(split_path(video.path)) for video in self._videos if video.is_missing]
         roots = {}
-        for former, num_moved in moved.items():
-            num_missing = sum(1 for parts in missing if _strip_prefix(parts, former))
-            roots[former] = num_moved > num_missing and not os.path.lexists(folder_paths[former])
+        for former_root, num_moved in moved.items():
+            num_missing = sum(1 for parts in missing if _strip_prefix(parts, former_root))
+            roots[former_root] = num_moved > num_missing and not os.path.lexists(folder_paths[former_root])
         return roots
 
 
@@ -197,7 +200,7 @@ def _strip_prefix(parts: PathParts, prefix: PathParts) -> PathParts:
 
 
 def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
-    """Return the size of each file and folder of frames below a folder. Raises OSError if some may be hidden."""
+    """Return the bytes of each file and each folder of frames below `root`. Raises OSError if any may be missed."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path, warns=False)
     if walk.errors:
         raise walk.errors[0]
@@ -213,7 +216,7 @@ def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
 
 
 def _measure_members(path: Path) -> dict[str, int]:
-    """Return the size of each file and folder of frames in an archive. Raises OSError if some may be hidden."""
+    """Return the bytes of each file and each folder of frames in an archive. Raises OSError if any may be missed."""
     location = str(path)
     if is_plain_table(location):
         return {}

@@ -1,6 +1,7 @@
 """The fast path of the update decision for unchanged videos, which make up nearly all of a rerun.
 
-The catalog has their metadata, so they cost one `stat` per file. All other videos go through `decide_by_name`.
+The output folder's catalog caches the metadata of saved outputs, so checking an unchanged video costs one `stat` call
+per file. All other videos go through `decide_by_name`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ ALREADY_EXTRACTED = "already extracted"
 
 
 def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
+    """Return whether the values that the model read from the video's table row have changed since the extraction."""
     if "columns" not in entry.kind.source_fields:
         return False
     cells = add_file_cells(task.video.columns, task.fingerprint.identity)
@@ -34,7 +36,7 @@ def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
 
 
 class FinishedOutputCheck:
-    """Judges by its catalog entry alone whether an intact output of an unchanged video is what a run wants."""
+    """Checks whether a saved output has a run's model and settings, using only its cached catalog entry."""
 
     def __init__(self, provenance: Provenance, extras: ExtraFiles, run: RunSettings) -> None:
         self.is_applicable = not run.verify and extras == ExtraFiles() and run.source_fps is None
@@ -71,7 +73,7 @@ class UnchangedOutputs:
         self._legacy = legacy
 
     def skip(self, task: Task) -> list[Outcome] | None:
-        """Return a video's outcomes if all its outputs are intact, current, and of its file as it is now."""
+        """Return "skipped" outcomes if the video is unchanged and all its outputs are up to date, or else None."""
         if self._sink is None or task.error is not None or not task.is_local:
             return None
         outcomes = []
@@ -85,6 +87,7 @@ class UnchangedOutputs:
                 return None
             if self._legacy.is_legacy(entry, extractor) or _has_other_cells(entry, task):
                 return None
+            # The output's metadata must first be updated to name the equivalent version of the model's code.
             if provenance.counts_as and lacks_link(entry.kind.provenance, provenance):
                 return None
             if self._known is not None:

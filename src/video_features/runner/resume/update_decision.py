@@ -11,10 +11,13 @@
     other content, settings, weights, cells or arrays      CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
-A video whose name belongs to another video takes a different name, if it has one. EXTRACT becomes COPY if an output
-under another name has the video's SHA-256 and the run's settings. If the model may be random or keep a state, that
-output must be the video's own, from before a rename. With `prune`, an output is a `Removal` if its file is gone, and no
-existing file needs it.
+`counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
+are the values that a model reads from the video's row in an input table.
+
+If a video's output name belongs to another video, the video takes its next candidate name, if there is any. EXTRACT
+becomes COPY if an output under another name has the video's SHA-256 and the run's settings. For a model that may be
+random or stateful, only the video's own output from before a rename is copied. With `prune`, an output is removed if
+its video file is gone and no existing file needs the output.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -113,7 +116,7 @@ class Action:
 
     @property
     def label(self) -> str:
-        """The action's name in a dry run. Adding `counts_as` to the metadata of an unchanged video counts as a skip."""
+        """The action's name in a dry run. An UPDATE of an unchanged video only edits metadata, and shows as a skip."""
         is_only_linked = self.verb is Verb.UPDATE and self.match is SourceMatch.SAME
         return Verb.SKIP.value if is_only_linked else self.verb.value
 
@@ -128,7 +131,8 @@ class Decision:
 
     task: Task
     actions: dict[str, Action]
-    origin: SavedSource | None = None  # the file that the video was before a rename
+    # If the video was moved or renamed, the record of its old file.
+    origin: SavedSource | None = None
 
     @property
     def writes(self) -> bool:
@@ -136,7 +140,7 @@ class Decision:
 
     @property
     def updated_name(self) -> str | None:
-        """The output name, if outputs under it get a new path."""
+        """The task's output name if any action is an UPDATE, or else None."""
         return self.task.name if self.has(Verb.UPDATE) else None
 
     def has(self, verb: Verb) -> bool:
@@ -146,7 +150,7 @@ class Decision:
         return any(action.match is match for action in self.actions.values())
 
     def get_change(self, name: str) -> Change:
-        """Return what has happened to the video, as the outcome of an extractor reports it."""
+        """Return the `Outcome.change` for the extractor `name`: "new", "moved", "changed" or an empty string."""
         action = self.actions[name]
         if action.verb is Verb.UPDATE:
             return "moved" if action.match is SourceMatch.MOVED else ""
@@ -158,11 +162,12 @@ class Decision:
 
 
 class UpdateDecider:
-    """Decides about the videos of a run. No model has to be loaded for this.
+    """Decides whether to skip, update, copy, extract or fail each output of a video, without loading any model.
 
     Args:
         known: The other videos in the output folder. Without it, only the outputs under a video's name count.
-        provenance: By extractor name. By default, the extractors provide it, which requires their weights.
+        provenance: The settings and weights of each extractor, by name. By default, they are taken from the extractors,
+            which requires their checkpoint files.
     """
 
     def __init__(
@@ -212,7 +217,7 @@ class UpdateDecider:
         return Decision(task, actions)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
-        """The second step: move to another output name, rather than fail or replace the outputs of another video."""
+        """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
         task = decision.task
         is_taken = decision.has_match(SourceMatch.OTHER_VIDEO)
         if is_taken and task.spare_names:
@@ -227,7 +232,7 @@ class UpdateDecider:
         return decision
 
     def _reuse_other_outputs(self, decision: Decision) -> Decision:
-        """The last step: look for the video's content under other names."""
+        """The last step of `decide`: replace EXTRACT with COPY if the same content has outputs under another name."""
         if self.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
             return decision
         origin = self.known.find_origin(decision.task)
@@ -236,7 +241,8 @@ class UpdateDecider:
         actions = dict(decision.actions)
         for extractor in self.extractors:
             action = actions[extractor.name]
-            if action.verb is Verb.EXTRACT and extractor.table is None:  # a table gives each path its own segments
+            # With a segment table, identical files may have different segments, so their outputs are not reused.
+            if action.verb is Verb.EXTRACT and extractor.table is None:
                 label = self.provenance[extractor.name].model_label
                 if extractor.vf_is_deterministic:
                     names = self.known.list_names(task, label)
@@ -258,7 +264,8 @@ class UpdateDecider:
                     continue
                 conflict = describe_settings_conflict(stored.metadata, provenance, current)
                 if conflict:
-                    if task.former_paths and not self.run.overwrite:  # a moved video fails as under its old name
+                    # Renaming a video must not hide a settings conflict that it would have had under its old name.
+                    if task.former_paths and not self.run.overwrite:
                         fallback = Action.conflict(OutputError(conflict))
                     continue
                 original = stored.open()
@@ -288,7 +295,7 @@ class UpdateDecider:
         return create_sink(replace(self.run, verify=True))
 
     def to_outcomes(self, decision: Decision) -> dict[str, Outcome]:
-        """Return the outcomes, by extractor name, of the features that need no model and no new arrays."""
+        """Return the outcomes of the SKIP, UPDATE and CONFLICT actions, by extractor name."""
         task, outcomes = decision.task, {}
         for name, action in decision.actions.items():
             feature = self.provenance[name].feature
@@ -319,7 +326,7 @@ class UpdateDecider:
 
 
 def _update_if_unlinked(action: Action, provenance: Provenance) -> Action:
-    """Turn a SKIP into an UPDATE if the output was saved before its code was linked to the folder's other versions."""
+    """Turn a SKIP into an UPDATE if the output's metadata does not yet name the equivalent code version."""
     if not provenance.counts_as or action.verb is not Verb.SKIP or action.output is None or action.lacks_metadata:
         return action
     stored = Provenance.from_json(action.output.features.record)
@@ -339,7 +346,9 @@ def decide_by_name(
     fingerprints: LegacyFingerprints | None = None,
     cells: Mapping[str, Any] | None = None,
 ) -> Action:
-    """Compare what a sink holds under `name` with what a run would write there. This is the table above.
+    """Choose an action by comparing the output saved under `name` with what a run would write there.
+
+    The table in this module's docstring lists the rules.
 
     Args:
         provenance: The run's settings and weights.
@@ -347,9 +356,11 @@ def decide_by_name(
         extras: Files that must exist in addition to the features.
         probe: Opens the video when the stored files alone cannot settle the question. Without it, another tool's
             arrays always conflict, and legacy outputs are not checked for defects.
-        content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
-        fingerprints: Has the digests that legacy outputs lack.
-        cells: The result of `add_file_cells`. By default, `source.columns` is compared, if it is set.
+        content: Provides the video's digests, which are needed only if its path or modification time has changed. By
+            default, the digests in `source` are used.
+        fingerprints: The digests of videos whose outputs an older release saved without digests.
+        cells: The values in the video's table row, from `add_file_cells`. By default, `source.columns` is compared, if
+            it is set.
     """
     wanted = _WantedOutput(
         sink=sink,
@@ -437,7 +448,11 @@ class _WantedOutput:
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
 
     def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
-        """Keep a matching output. `overwrite` replaces it only if it has a legacy defect, so such a run can resume."""
+        """Choose the action for a complete output that matches the video and the run's settings.
+
+        Even with `overwrite`, the output is kept unless an older release computed it incorrectly. An interrupted
+        `overwrite` run can therefore resume.
+        """
         if self.overwrite and self.probe is not None:
             defect = find_legacy_defect(self.probe, finished.features)
             if defect:
@@ -465,7 +480,8 @@ def _describe_column_conflict(
     changed = []
     if cells is not None:
         changed = list_changed_columns(saved.columns, cells)
-    elif source.columns not in (None, saved.columns):  # an output that is being converted
+    # `convert` has no input table, and compares the columns recorded in the original and in the copy.
+    elif source.columns not in (None, saved.columns):
         changed = list(source.columns or ())
     if not changed:
         return None
@@ -498,12 +514,12 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
         try:
             features = arrays.output.load()
             mismatch = find_array_mismatch(features, probe)
-        except VideoFeaturesError as read_error:  # of the arrays or of the video
+        except VideoFeaturesError as read_error:  # the arrays or the video cannot be read
             if is_access_error(read_error):
                 return Action.conflict(read_error, lacks_metadata=True)
             error = OutputError(read_error, hints=hints) if isinstance(read_error, OutputError) else read_error
         else:
-            if not arrays.is_native:  # the reference tool's
+            if not arrays.is_native:  # the reference tool wrote the arrays
                 mismatch = mismatch or find_unverifiable_setting(probe.extractor)
                 if not mismatch:
                     return Action(Verb.SKIP, SKIPPED_WITHOUT_METADATA, SinkResult(features, files), lacks_metadata=True)
@@ -518,9 +534,9 @@ class Removal:
     """The outputs of a file that is gone.
 
     Attributes:
-        gone: The file whose absence justifies the removal. It is `source`, unless the video was renamed and then
-            deleted: then it is the file with the video's last name.
-        replacements: The outputs that take their place, for the existing files that may have the same content.
+        gone: The file that must still be missing when the outputs are removed. Usually this is `source`. If the video
+            was renamed and then deleted, it is the file under the video's last name.
+        replacements: Equivalent outputs that belong to existing copies of the video, and make `outputs` redundant.
     """
 
     source: SavedSource
@@ -530,7 +546,7 @@ class Removal:
 
     @property
     def reason(self) -> str:
-        """`a (clip, shots): /videos/a.mp4 is gone`"""
+        """A description for the log, such as `a (clip, shots): /videos/a.mp4 is gone`."""
         names = " and ".join(dict.fromkeys(output.name for output in self.outputs))
         features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
         verb = "has moved" if self.source.is_former else "is gone"
@@ -538,7 +554,10 @@ class Removal:
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
-    """Return the outputs of files that are gone from the scope, except for those that an existing file still needs."""
+    """Return the removals for videos that were deleted or renamed.
+
+    An output is kept if an existing file may have the same content and has no equivalent output of its own.
+    """
     sources_by_path = defaultdict[str, list[SavedSource]](list)
     for video in index.videos:
         sources_by_path[video.path] += video.sources
@@ -567,7 +586,7 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
 
 
 def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:
-    """Of the sources recorded at one path, return the outputs that may belong to this content and are still current."""
+    """Return the up-to-date outputs of the `sources` that may have this content. All sources share one path."""
     outputs: list[SavedOutput] = []
     for source in sources:
         if source.is_former or not may_be_same_content(source.metadata, content):

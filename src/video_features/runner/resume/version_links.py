@@ -1,4 +1,4 @@
-"""Before a run, links the version of each user's model to the versions that have computed the saved outputs.
+"""Links versions of a user's model: a link declares that they compute the same features, so their outputs are kept.
 
 This carries out `assume_unchanged`. See `outputs.code_versions` for what is saved.
 """
@@ -34,33 +34,38 @@ def link_code_versions(
     *,
     is_dry_run: bool = False,
 ) -> None:
-    """Add the links to the `vf_tracked` of each extractor of a user's model. A dry run saves no link."""
+    """Store in each user-defined model's `vf_tracked` which other versions of its code count as the same model.
+
+    A new link between versions is also saved in the output folder, except in a dry run.
+    """
     if sink.storage is None or sink.root is None:
         return
     versions = CodeVersions(sink.storage)
     for extractor in extractors:
         if extractor.vf_tracked is None:
             continue
-        own = extractor.provenance(get_weights)
+        provenance = extractor.provenance(get_weights)
         link = None
         if run.assume_unchanged:
-            link = _link_to_saved_outputs(versions.apply(own), sink.root)
+            link = _link_to_saved_outputs(versions.apply(provenance), sink.root)
         if link is None:
-            link = _link_to_other_paths(versions.apply(own))
+            link = _link_to_other_paths(versions.apply(provenance))
         if link is not None:
             versions.links.append(link)
             if not is_dry_run:
                 _save_link(versions, link)
-        linked = versions.apply(own)
-        counts_as = linked.counts_as | dict.fromkeys(_list_legacy_untracked(own, sink.root))
+        linked = versions.apply(provenance)
+        # A value of None tells readers not to compare that checkpoint.
+        counts_as = linked.counts_as | dict.fromkeys(_list_legacy_untracked(provenance, sink.root))
         extractor.vf_tracked = replace(
             extractor.vf_tracked, linked_versions=linked.linked_versions, counts_as=counts_as
         )
 
 
 def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink | None:
-    """Return a link to the versions of all outputs that differ from the run only in code, if there are any."""
+    """Return a link to the code versions of all saved outputs that differ from the run only in code, or None."""
     outputs = list_run_outputs(RunSettings(output_path=root), [current.feature])
+    # Outputs of one kind have the same model, settings and code.
     kinds = Counter(output.entry.kind for output in outputs if output.entry.kind_text)
     accepted = [kind for kind, _ in kinds.most_common() if differs_only_in_code(kind.provenance, current)]
     if not accepted:
@@ -74,7 +79,10 @@ def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink |
 
 
 def _link_to_other_paths(current: Provenance) -> VersionLink | None:
-    """On the first run of a model that holds paths, return the link by which runs with other paths will find it."""
+    """Return a link that lets later runs recognize this model even if the file paths in it have changed.
+
+    Returns None if the model contains no paths, or is already linked.
+    """
     versions = list_versions(current)
     if len(versions) == 1 or current.linked_versions:
         return None
@@ -84,7 +92,8 @@ def _link_to_other_paths(current: Provenance) -> VersionLink | None:
 def _save_link(versions: CodeVersions, link: VersionLink) -> None:
     try:
         versions.save(link)
-    except WriteError as error:  # a run in a read-only folder may have nothing else to write
+    # Not fatal: a run that skips every video must also work in a read-only folder.
+    except WriteError as error:
         level = logging.WARNING if link.is_assumed else logging.DEBUG
         log.log(level, Message("{}; later runs may need {assume_unchanged}", error, assume_unchanged=True))
 

@@ -1,4 +1,4 @@
-"""Stops a run that cannot compute, instead of letting it fail every video.
+"""Stops a run whose model or machine is broken, instead of letting it fail every video.
 
 Within a run, `engines/retries.py` moves videos away from a sick worker. This module judges the run as a whole.
 """
@@ -19,27 +19,30 @@ from ..engines.retries import MAX_STRIKES, describe_cause, may_be_workers_fault
 
 log = logging.getLogger(__name__)
 
-MAX_FAILED_STARTS = 8  # videos that a model may fail on before it has run once
-MAX_WATCHED_FAILURES = 16  # videos that are looked up in the log after each further failure
+# The run stops if a model fails on this many videos before its first success.
+MAX_FAILED_STARTS = 8
+# How many failed videos are remembered, to check whether other runs succeed on them.
+MAX_WATCHED_FAILURES = 16
 
 
 class RunHealth:
-    """Follows the outcomes of a run.
+    """Watches a run's outcomes for signs that the failures are caused by the model or the machine.
 
     Args:
-        provenance: By extractor name.
+        provenance: The settings and weights of each extractor, by name.
         run_log: The log of the output folder, if there is one.
-        shares_videos: Whether other runs take the videos that this one fails.
+        shares_videos: Whether concurrent runs may retry the videos that fail in this run.
     """
 
     def __init__(self, provenance: Mapping[str, Provenance], run_log: RunLog | None, *, shares_videos: bool) -> None:
         self._provenance = provenance
         self._run_log = run_log
         self._shares_videos = shares_videos
-        self._has_run: set[str] = set()  # extractor names, like the keys below
+        # The names of the extractors that have succeeded at least once. The dicts below are keyed by name too.
+        self._has_run: set[str] = set()
         self._failed_starts: Counter[str] = Counter()
         self._rejected_starts: Counter[str] = Counter()
-        # The first failed tasks since the last success, each with what the log had for it until then.
+        # The tasks that have failed since the last success, each with its latest log entry from before the failure.
         self._failed: defaultdict[str, list[tuple[Task, LoggedOutcome | None]]] = defaultdict(list)
         self._stop_error: VideoFeaturesError | None = None
 
@@ -64,7 +67,10 @@ class RunHealth:
             raise self._stop_error
 
     def _add_rejected_start(self, outcome: Outcome) -> None:
-        """A result such as NaN shows that the model runs. Black or silent videos may cause it, so the run continues."""
+        """Count an invalid result, such as NaN, of a model that has not succeeded yet, and warn if there are many.
+
+        The run continues, because black or silent videos can cause such results in a working model.
+        """
         name = outcome.extractor_name
         self._rejected_starts[name] += 1
         if self._rejected_starts[name] == MAX_FAILED_STARTS:
@@ -74,7 +80,8 @@ class RunHealth:
     def _add_failed_start(self, task: Task, outcome: Outcome) -> None:
         """Count a failure of a model that has not succeeded yet, and stop the run after MAX_FAILED_STARTS failures."""
         name = outcome.extractor_name
-        # Videos that have failed before do not count. They may be too large, and a rerun must get past them.
+        # Ignore videos that also failed in an earlier run. Otherwise a few oversized videos at the start of the list
+        # would stop every rerun.
         logged = self._get_logged(task, name)
         if logged is None or logged.status != "failed":
             self._failed_starts[name] += 1

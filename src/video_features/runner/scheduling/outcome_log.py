@@ -13,11 +13,15 @@ from ...results import NOT_APPLICABLE, Outcome
 from ..legacy import LegacyOutputAudit
 from ..resume.update_decision import UpdateDecider
 
-FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped videos
+# How long outcomes may be buffered. The scheduler flushes the outcomes of claimed videos at once.
+FLUSH_INTERVAL_SECONDS = 1.0
 
 
 class OutcomeLog:
-    """Without a `run_log`, nothing is logged and lookups find nothing. Methods that write may raise WriteError."""
+    """Buffers a run's outcomes and appends them to the run log, omitting outcomes that are already logged.
+
+    Without a `run_log`, nothing is logged and look-ups find nothing. Methods that write may raise WriteError.
+    """
 
     def __init__(self, decider: UpdateDecider, run_log: RunLog | None, *, is_read_only: bool) -> None:
         self._provenance = decider.provenance
@@ -111,9 +115,12 @@ class OutcomeLog:
         return is_same and (logged.is_new or outcome.status == NOT_APPLICABLE)
 
     def _is_skip_logged(self, task: Task, outcome: Outcome) -> bool:
-        """A skip needs no entry if the log shows the output as finished, unless the entry records a legacy audit."""
+        """Return whether the log already shows a skipped output as finished, so that no new entry is needed.
+
+        An output that was just checked for defects of older releases does need an entry, which records that check.
+        """
         if self._run_log is not None and not self._run_log.has_read:
-            return True  # by the run that wrote the outputs
+            return True  # assume that the run that wrote the outputs has logged them
         logged = self.get_latest(task, outcome.extractor_name, reread=False)
         if not _is_finished(logged):
             logged = self.get_latest(task, outcome.extractor_name, reread=True)

@@ -9,7 +9,7 @@ from ...results import Outcome
 
 
 class OutcomeOrder:
-    """Without `keeps_order`, no outcome is held back."""
+    """Holds back a task's outcomes until all earlier tasks have finished. Does so only if `keeps_order` is set."""
 
     def __init__(self, *, keeps_order: bool) -> None:
         self._keeps_order = keeps_order
@@ -20,7 +20,7 @@ class OutcomeOrder:
             self._outcomes[task.index] = None
 
     def finish(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
-        """Yield the outcomes of the finished tasks that no unfinished task precedes."""
+        """Store a task's outcomes, and yield all stored outcomes up to the first unfinished task."""
         self._outcomes[task.index] = outcomes
         for index, finished in list(self._outcomes.items()):
             if finished is None:
