@@ -214,7 +214,7 @@ def extract(
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
         recursive: Whether a folder stands for all videos in it and in its subfolders.
-        source_fps: The frame rate of arrays and folders of images.
+        source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.

@@ -86,6 +86,18 @@ def test_assumed_rate_of_an_mjpeg_file_is_reported_and_not_resumed(tmp_path):
     assert "source_fps" in str(outcome)
 
 
+@pytest.mark.parametrize(("has_timing", "seconds", "status"), [(0, 5, "failed"), (1, 2, "skipped")])
+def test_source_fps_applies_to_raw_hevc_only_without_timing(has_timing, seconds, status, tmp_path):
+    path = tmp_path / "a.hevc"
+    path.write_bytes(encode(f"{VIDEO} -t 2 -x265-params log-level=none:vui-timing-info={has_timing} -f hevc"))
+    assert load("colour").extract(path, source_fps=4).end_seconds[-1] == seconds
+    statuses = []
+    for source_fps in (29.97, 29.97, 4):
+        (outcome,) = extract(path, "colour", output=tmp_path / "out", source_fps=source_fps)
+        statuses.append(outcome.status)
+    assert statuses == ["done", "skipped", status]
+
+
 @pytest.mark.parametrize(
     ("model", "arguments"),
     [
@@ -119,11 +131,12 @@ def test_clock_change_is_removed(model, arguments, jump, is_copied, warning):
 
 
 @pytest.mark.parametrize(("model", "arguments"), [("colour", f"{H264} -bf 0"), ("samples", f"{AUDIO} -c:a mp2")])
+@pytest.mark.slow
 def test_outage_keeps_its_length(model, arguments):
     content = encode(f"{arguments} -t 9 -output_ts_offset 100 -f mpegts")
-    content += encode(f"{arguments} -t 9 -output_ts_offset 121 -f mpegts")
+    content += encode(f"{arguments} -t 9 -output_ts_offset 421 -f mpegts")
     pieces, warnings = read_live(load(model), content)
-    assert pieces[-1].end_seconds[-1] == pytest.approx(30, abs=0.2)
+    assert pieces[-1].end_seconds[-1] == pytest.approx(330, abs=0.2)
     assert "have a gap" in warnings
 
 

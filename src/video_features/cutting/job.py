@@ -99,7 +99,8 @@ def cut(
             did not write are never replaced.
         prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, and log their names.
             Without `prune`, a warning gives the number of such clips.
-        source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
+        source_fps: The frame rate of image folders and of raw streams that declare none, such as MJPEG. It also
+            applies to a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.

@@ -356,7 +356,7 @@ class Extractor:
                 tensor (T, H, W, 3) or (T, 3, H, W), or a list or generator of such frames or of PIL images. Also a
                 member of an archive (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of
                 `datasets`, or torchcodec's `VideoDecoder`.
-            source_fps: The frame rate of an image folder, an array, or a raw stream without one, such as MJPEG.
+            source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
             start_seconds: The start of the time range to extract. By default, the start of the source.
             end_seconds: The end of the time range, exclusive. By default, the end of the source.
 

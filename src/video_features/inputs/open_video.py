@@ -40,7 +40,7 @@ def open_video(
     Args:
         source: Anything that `Extractor.extract` takes, such as a path, a URL, a member of an archive, bytes, or a
             `Video` from `read_list`.
-        source_fps: Frames per second of a folder of images or an array.
+        source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
         start_seconds: The start of the time range to read. By default, the start of the source.
         end_seconds: The end of the time range. By default, the end of the source.
         colors: Whether YUV is converted to RGB with the video's tagged matrix, or always with BT.601.

@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from .._utils.logs import log_traceback
+from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import (
     MediaError,
     OutputError,
@@ -21,8 +21,9 @@ from ..errors import (
     escape_unprintable,
     failure_reason,
 )
-from ..media import Identity, MediaSource, identify, open_source
+from ..media import Identity, MediaSource, ReadOptions, identify, open_source
 from ..media.archives.packed_video import PackedVideo
+from ..media.file_kinds import RAW_H26X_SUFFIXES
 from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
@@ -136,7 +137,14 @@ class Task:
 
     def source_metadata(self, source_fps: float | None) -> SourceMetadata:
         assert self.identity is not None
-        return SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)
+        metadata = SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)
+        if source_fps is not None and self.identity.location.lower().endswith(RAW_H26X_SUFFIXES):
+            # Only the stream's header shows whether `source_fps` applies, and so whether saved outputs must match it.
+            with log_and_ignore((MediaError, OSError), log, "Cannot check source_fps"), self.open(source_fps) as source:
+                track = source.frame_track(ReadOptions())
+                if getattr(track, "needs_source_fps", False):
+                    metadata = replace(metadata, fps=float(track.fps))
+        return metadata
 
     def failed_outcome(self, feature: str, error: BaseException, extractor_name: str = "") -> Outcome:
         reason = failure_reason(error, self.video.shown)

@@ -33,9 +33,11 @@ COMMON_VIDEO_SUFFIXES = (
     *(".3gp", ".asf", ".avi", ".flv", ".m2ts", ".m4v", ".mkv", ".mov", ".mp4", ".mpeg", ".mpg", ".mts", ".mxf"),
     *(".ogv", ".ts", ".webm", ".wmv"),
 )
+RAW_H26X_SUFFIXES = (".264", ".265", ".h264", ".h265", ".hevc")  # H.264 and HEVC without a container
 VIDEO_SUFFIXES = (
     *COMMON_VIDEO_SUFFIXES,
-    *(".264", ".265", ".3g2", ".dav", ".divx", ".dv", ".f4v", ".h264", ".h265", ".hevc", ".ivf", ".m2t", ".m2v"),
+    *RAW_H26X_SUFFIXES,
+    *(".3g2", ".dav", ".divx", ".dv", ".f4v", ".ivf", ".m2t", ".m2v"),
     *(".mjpeg", ".mjpg", ".mod", ".nut", ".ogm", ".qt", ".rm", ".rmvb", ".tod", ".vob", ".vro", ".wtv", ".y4m"),
 )
 AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".ogg", ".opus", ".wav", ".wma")

@@ -18,7 +18,8 @@ from fractions import Fraction
 from ...messages import AnyHint
 from .timestamps import CLOCK_RESET_SECONDS, LONG_HOLD_RATIO, LONG_HOLD_SECONDS, AudioAligner
 
-MAX_OUTAGE_SECONDS = 300  # a longer step forward counts as a change of the clock
+# A longer step forward counts as a change of the clock. The limit is just below the hour of daylight saving time.
+MAX_OUTAGE_SECONDS = 59 * 60
 MAX_STALLED_STEP = Fraction(1, 20)  # timestamps stand still if they advance by less than this share of a frame
 MIN_STALLED_FRAMES = 3  # fewer frames with the same timestamp are jitter
 AVERAGED_FRAMES = 30  # the usual duration of a frame is the mean of this many frames

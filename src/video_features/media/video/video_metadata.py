@@ -49,7 +49,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
         self.fields = FieldCoding.detect(container, stream)  # None unless the video is field-coded
         self.time_scale = Fraction(1) if self.fields is None else self.fields.time_scale
         self.fps = _declared_fps(stream) if self.fields is None else self.fields.fps  # `check_header` may correct it
-        if self.fields is None and _lacks_frame_rate(container, stream):
+        self.needs_source_fps = self.fields is None and _lacks_frame_rate(container, stream)
+        if self.needs_source_fps:
             self._apply_source_fps()
         self._is_interlaced = False  # True after any interlaced frame, whose fields may be separate packets
         self.gaps = MissingFrameDetector(container)
