@@ -275,6 +275,7 @@ class RunLog:
         outcomes: dict[VideoKey, LoggedOutcome] = {}
         for model in wanted:
             for key, outcome in self._latest[model].items():
+                # The key starts with the video's path, which is None for an in-memory array.
                 if key[0] is not None:
                     previous = outcomes.setdefault(key, outcome)
                     if outcome.status == "failed" and previous.status != "failed":

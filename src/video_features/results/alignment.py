@@ -53,8 +53,9 @@ def align(
             to choose the names. They must have the same `source` or the same `name`.
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
-        steps: Divide that time into this many equal cells. Each gets the plain mean of the time steps that start in it,
-            or else the latest step that reaches into it. Unlike in `extract`, the mean is never normalized again.
+        steps: Divide the time that the features cover into this many equal cells. Each cell gets the unweighted mean of
+            the time steps that start in it. If none does, it gets the latest step that overlaps it. Unlike in
+            `extract`, the mean is never normalized again.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
             Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
@@ -81,7 +82,8 @@ def align(
     _check_choice("missing", missing, get_args(Missing))
     named = _name_features(features)
     like = None if like is None else _resolve_like(named, like)
-    on_grid = {like}  # these features keep their values: resampling would mix time steps that overlap each other
+    # These features are already on the grid. Resampling them would blur time steps that overlap each other.
+    on_grid = {like}
     if (step_seconds, steps, like) == (None, None, None):
         _check_same_steps(named)
         like = next(iter(named))
@@ -244,6 +246,7 @@ class _Resampler:
         after = int(self._stop[cell])
         if after == 0:
             return after
+        # Among the steps before the cell, find the step that ends last.
         before = int(np.searchsorted(self._latest_ends, self._latest_ends[after - 1]))
         gap_after = self._starts[after] - self._cell_ends[cell] if after < len(self._starts) else math.inf
         return before if self._cell_starts[cell] - self._ends[before] <= gap_after else after
@@ -261,7 +264,8 @@ def _name_features(inputs: Iterable[object] | Mapping[str, object]) -> dict[str,
     named: dict[str, Features] = {}
     pairs = inputs.items() if isinstance(inputs, Mapping) else (("", item) for item in inputs)
     items: list[tuple[str, Features]] = []
-    for chosen_name, item in pairs:  # stops a lazy run at its second video
+    # `inputs` may be a lazy extraction, so check each item at once, and fail before further videos are extracted.
+    for chosen_name, item in pairs:
         items.append((chosen_name, _get_features(item)))
         _check_same_video(items[0][1], items[-1][1])
     for chosen_name, features in items:
@@ -276,7 +280,7 @@ def _name_features(inputs: Iterable[object] | Mapping[str, object]) -> dict[str,
 
 
 def _get_default_name(features: Features, others: Iterable[Features]) -> str:
-    """Return the feature, or the model if the same feature also occurs with another model."""
+    """Return the feature's name, or its model name if `others` has the same feature from another model."""
     if any(other.feature == features.feature and other.model_name != features.model_name for other in others):
         return features.model_name
     return features.feature or next(iter(features.values))
@@ -342,7 +346,7 @@ def _make_grid(
 
 
 def _make_regular_grid(named: dict[str, Features], step_seconds: float | None) -> tuple[Times, Times, float]:
-    """Like `_make_grid`, for cells at multiples of `step_seconds` that cover all time steps."""
+    """Return the starts, the ends and the rate of cells at multiples of `step_seconds` that cover all time steps."""
     if not isinstance(step_seconds, Real) or not MIN_STEP_SECONDS <= float(step_seconds) < math.inf:
         raise SettingsError(f"step_seconds must be a number from {MIN_STEP_SECONDS} up, got {short_repr(step_seconds)}")
     step = float(step_seconds)
@@ -363,7 +367,7 @@ def _make_regular_grid(named: dict[str, Features], step_seconds: float | None) -
 
 
 def _divide_equally(named: dict[str, Features], steps: int) -> tuple[Times, Times, float]:
-    """Like `_make_grid`, for a number of cells from the earliest to the latest time step."""
+    """Return the starts, the ends and the rate of `steps` equal cells, from the earliest to the latest time step."""
     if isinstance(steps, bool) or not isinstance(steps, Integral) or not 1 <= steps <= MAX_STEPS:
         raise SettingsError(f"steps must be a whole number from 1 to {MAX_STEPS}, got {short_repr(steps)}")
     start = min(item.start_seconds.min(initial=math.inf) for item in named.values())

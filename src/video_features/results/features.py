@@ -45,7 +45,7 @@ DICT_HINT = "features.arrays() returns a dictionary that also has fps and timest
 
 
 class _DictMethod:
-    """A method that `Features` lacks, but that users of v-iashin/video_features call on its results."""
+    """Raises a helpful error for dict methods such as `keys`, because v-iashin/video_features returns a dict."""
 
     def __get__(self, instance: object, owner: type) -> _DictMethod:
         if instance is not None:
@@ -96,7 +96,8 @@ class Features(Generic[Array]):
     extractor_name: str = field(default="", kw_only=True, compare=False)
     warnings: tuple[str, ...] = field(default=(), kw_only=True, compare=False)
 
-    __array_priority__ = 1  # `array == features` then calls our `__eq__`, and does not read the embeddings
+    # Makes NumPy defer `array == features` to our `__eq__`, instead of loading the embeddings to compare them.
+    __array_priority__ = 1
 
     def __post_init__(self) -> None:
         lengths = {key: shape[0] for key, shape in self.shapes.items()}
@@ -254,9 +255,10 @@ class Features(Generic[Array]):
         Args:
             start: In seconds, on the same timeline as `start_seconds`.
             end: In seconds, exclusive. `math.inf` is the end of the video.
-            rule: "overlap" takes the steps that overlap the range, even partly. "midpoint" takes the same steps as
-                `table` and `classify`: steps with their midpoint in the range, or else the step around it. For frames
-                that `keyframes`, `frame_step`, or `sampling` "first" or "linspace" chose, the step's start decides.
+            rule: "overlap" selects the steps that overlap the range, even partly. "midpoint" selects the steps whose
+                midpoint is in the range, as `table` and `classify` do. If there is no such step, it selects the step
+                that overlaps the range most. A step's start replaces its midpoint for features that were extracted with
+                `keyframes`, `frame_step`, or `sampling` "first" or "linspace".
 
         Raises:
             SettingsError: The range is empty, the rule is unknown, or the features have no timestamps.
@@ -288,7 +290,10 @@ class Features(Generic[Array]):
         return self._take([key], np.arange(len(self)))
 
     def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features[Array]:
-        """Return some arrays at these time steps. Consecutive steps of a large file stay memory-mapped."""
+        """Return features with only the arrays `keys` and the time steps `indices`.
+
+        If the steps are consecutive, a large array stays memory-mapped instead of being copied.
+        """
         is_consecutive = len(indices) > 0 and (np.diff(indices) == 1).all()
         steps = slice(indices[0], indices[-1] + 1) if is_consecutive else indices
         values = LazyArrays.wrap(self.values)
@@ -459,6 +464,7 @@ class Outcome:
 
 def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray[np.int8], float]:
     """Quantize symmetrically to int8. Returns the levels and their scale; the error is at most half the scale."""
+    # An all-zero embedding gets the scale 1, to avoid a division by zero.
     scale = float(np.abs(embedding).max(initial=0)) / 127 or 1.0
     return np.rint(embedding / scale).astype(np.int8), scale
 

@@ -42,10 +42,11 @@ MAX_LANE_CLASSES = 8
 NUM_DOMINANT_CLASSES = 6  # this many are chosen by total probability, the rest by peak probability
 PALETTE_SAMPLE_SIZE = 256  # embeddings on which a palette is fitted
 MAX_WINDOW_LAYERS, MAX_DRAWN_WINDOWS = 4, 200
-# Windows get no lane if each window ends within this fraction of a hop from the start of the next window.
+# A model's input windows are drawn only if they overlap or leave gaps of more than this fraction of their hop.
 MAX_WINDOW_MISMATCH = 0.1
-ROUNDING_MARGIN = 1e-6  # keeps `ceil` from rounding up a ratio that is whole but for floating-point error
-MIN_COLOR_RANGE = 1e-4  # of a principal component; a static video would otherwise show its noise in full color
+ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 instead of 3
+# The smallest range of a principal component that spans all colors. It keeps a static video's noise from showing.
+MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
@@ -60,8 +61,8 @@ class Lane:
         colors: (M, 3) RGB, similar for similar embeddings, and black for NaN. None for a lane of curves.
         curves: `{label: (M,)}` class probabilities, the mean flow magnitude, or a quality measure.
         unit: The unit of the curves, such as `probability` or `pixels`.
-        layers: For shots, sentences, segments, and windows with overlaps or gaps: layers of (n, 2) time ranges, which
-            do not overlap within a layer.
+        layers: For a lane of time ranges, such as shots or sentences: one (n, 2) array of starts and ends for each row
+            of the lane. Ranges in one row do not overlap.
         is_exact: False if bins cover several steps. Classes then show their maximum, measures their mean, and other
             lanes the middle step.
     """
@@ -76,7 +77,7 @@ class Lane:
 
 
 class LaneBuilder:
-    """Builds the lanes of one feature. Raises ValueError if it has no time steps or no timestamps."""
+    """Reduces one feature to lanes, the strips of a timeline. Raises ValueError without time steps or timestamps."""
 
     def __init__(self, features: FeaturesLike) -> None:
         self._measurements = {
@@ -120,7 +121,7 @@ class LaneBuilder:
         return lanes
 
     def iter_curves_around(self, seconds: float, radius: int) -> Iterator[Lane]:
-        """Yield exact curve lanes with all classes, for `radius` steps before and after a time."""
+        """Yield the curves at full resolution and with all classes, for `radius` time steps before and after a time."""
         step = self._find_step(seconds)
         bounds = np.arange(max(0, step - radius), min(len(self._edges), step + radius + 2))
         for key in self._features.values:
@@ -147,7 +148,7 @@ class LaneBuilder:
         return is_flow(values.shape, self._features.record.get("settings"))
 
     def _iter_window_lanes(self, first: int, stop: int) -> Iterator[Lane]:
-        """Yield a lane of the windows if they overlap or leave gaps."""
+        """Yield a lane that shows the time range of each step, but only if the ranges overlap or leave gaps."""
         starts, ends = self._features.start_seconds, self._features.end_seconds
         if any(self._is_flow(values) for values in self._features.values.values()):  # frame pairs always overlap
             return
@@ -208,6 +209,7 @@ class Palette:
 
     def __init__(self, sample: Vectors, axes: Vectors) -> None:
         self._axes = axes[:, :3]
+        # Ignore the extreme 2% at each end, so that outliers do not wash out the colors.
         low, high = np.percentile(sample @ self._axes, [2, 98], axis=0)
         self._middle = (low + high) / 2
         self._range = np.maximum(high - low, MIN_COLOR_RANGE)

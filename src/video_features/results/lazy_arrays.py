@@ -18,9 +18,10 @@ import numpy.typing as npt
 
 from ..errors import DamagedError, OutputError, one_line_message
 
-# A memory map keeps its file open, and a process may open only about 1000 files. Smaller arrays are therefore copied.
+# Arrays below this size are copied instead of staying memory-mapped. Each memory map keeps a file open, and a process
+# may have only about 1000 open files.
 MIN_MAPPED_BYTES = 1 << 23
-MAX_READ_BYTES = 1 << 18  # a smaller file is read faster than it is mapped
+MAX_READ_BYTES = 1 << 18  # for a smaller file, reading it is faster than memory-mapping it
 _NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
 
 
@@ -45,7 +46,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
     Access raises OutputError if the file was removed, changed or replaced.
 
     Attributes:
-        aliases: {other key: key}, for arrays in memory. Iteration leaves them out.
+        aliases: Alternative keys of in-memory arrays, as `{alias: key}`. Iteration does not yield the aliases.
     """
 
     aliases: Mapping[str, str] = {}
@@ -67,7 +68,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return LazyArrays({key: np.asarray(array) for key, array in values.items()})
 
     def with_arrays(self, arrays: Mapping[str, npt.NDArray[Any]]) -> LazyArrays:
-        """Return other arrays with the same converter."""
+        """Wrap other arrays so that they are converted on access in the same way, for example to tensors."""
         values = LazyArrays(arrays)
         values._convert = self._convert
         values.aliases = {alias: key for alias, key in self.aliases.items() if key in arrays}
@@ -98,14 +99,17 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return array.copy() if is_small_map or not array.flags.writeable else array
 
     def view(self, key: str) -> npt.NDArray[Any]:
-        """Return an array in the fastest way, without the converter. It may be read-only."""
+        """Return an array as NumPy, even if access normally converts it to a tensor. The array may be read-only."""
         if not self._is_small_file(key):
             return self._get_array(key)
         with self._reading(key) as path, path.open("rb", buffering=0) as file:
             return parse_npy(file.read())
 
     def _is_small_file(self, key: str) -> bool:
-        return key in self.files and self._versions[key][0] < min(MAX_READ_BYTES, MIN_MAPPED_BYTES)
+        if key not in self.files:
+            return False
+        size_bytes, _ = self._versions[key]
+        return size_bytes < min(MAX_READ_BYTES, MIN_MAPPED_BYTES)
 
     def __getitem__(self, key: str) -> npt.NDArray[Any]:
         return self.convert(self._get_array(key))
@@ -127,7 +131,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     @contextmanager
     def _reading(self, key: str) -> Iterator[Path]:
-        """Yield an array's file, unless it has changed."""
+        """Yield the path of an array's file. Raises OutputError if the file has changed or cannot be read."""
         path = self.files[key]
         hint = "leave the file unchanged while these features are in use, or load them again"
         try:

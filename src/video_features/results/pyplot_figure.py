@@ -22,7 +22,7 @@ def create_pyplot_figure(**options: Any) -> Figure:
 
 
 def _close_oldest_at_limit() -> None:
-    """Keep a loop over a dataset from filling pyplot with figures. The user's own figures stay open."""
+    """Close our oldest figure once pyplot has too many, as in a loop over videos. The user's figures stay open."""
     figures = [manager.canvas.figure for manager in Gcf.get_all_fig_managers()]  # the least recently used first
     closable = [figure for figure in figures if isinstance(figure, _DisplayedOnce)]
     limit = pyplot.rcParams["figure.max_open_warning"]

@@ -26,7 +26,7 @@ MEASURE_UNITS = {
 def split_measures(values: npt.NDArray[Any], metadata: Mapping[str, Any]) -> dict[str, npt.NDArray[np.float32]]:
     """Return the columns of `quality`, (N, 8), by name. `loudness` is NaN if the metadata lists no audio.
 
-    The array itself has `SILENCE_LUFS` there, because saved features are always finite.
+    For a video without audio, the saved array has `SILENCE_LUFS` instead of NaN, because saved features must be finite.
     """
     measures = dict(zip(MEASURE_UNITS, np.array(values, np.float32).T, strict=True))
     if metadata.get("source", {}).get("sample_rate") is None:

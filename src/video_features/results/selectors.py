@@ -27,12 +27,13 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
         return entry.name in re.split(r"[^a-z0-9]+", model.casefold())
     repository = model.removeprefix("hf-hub:")
     names = {model, repository, repository.partition("@")[0]}
-    # Only the last part of `checkpoints/tuned` or `timm/resnet18` is saved. Without metadata, `ViT-B/32` is `ViT-B_32`.
+    # Also try the selector as it would have been saved. Metadata keeps only the last part of `timm/resnet18`, and a
+    # model name that comes from a folder name has `ViT-B_32` for `ViT-B/32`.
     return not names.isdisjoint({selector, selector.rstrip("/").rpartition("/")[2], selector.replace("/", "_")})
 
 
 def suggest_selector(feature: str, model: str) -> str:
-    """Return the name to show in a hint: the model if the feature, like hf_image, says little about it."""
+    """Return the name to suggest in a hint: the feature, or the model for generic features such as hf_image."""
     return model if model and feature in MULTI_ARCHITECTURE_FEATURES else feature
 
 

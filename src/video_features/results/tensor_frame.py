@@ -25,7 +25,7 @@ class TensorFrame(pd.DataFrame):  # type: ignore[misc]
 
 
 def _to_nested_lists(cell: object) -> object:
-    """The last axis stays an array, which keeps its dtype."""
+    """Convert an array to nested lists of 1-D arrays. Unlike `tolist`, this keeps the dtype."""
     if isinstance(cell, np.ndarray) and cell.ndim > 1:
         return [_to_nested_lists(part) for part in cell]
     return cell

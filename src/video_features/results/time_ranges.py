@@ -25,8 +25,10 @@ from .vectors import FeaturesLike
 
 Times = npt.NDArray[np.float64]
 Indices = npt.NDArray[np.intp]
-NANOSECONDS = 1e9  # per second; float64 holds them exactly for 104 days
-KEYFRAME_MARGIN = NANOSECONDS // 1000  # a keyframe at a cut stays after it if a table rounds the time to milliseconds
+NANOSECONDS = 1e9  # per second; float64 represents up to 104 days exactly in nanoseconds
+# Added to a frame's time, so that a keyframe at a cut belongs to the new shot even if the cut's time was rounded up to
+# milliseconds.
+KEYFRAME_MARGIN = NANOSECONDS // 1000
 
 
 def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLike) -> tuple[Times, Times]:
@@ -36,12 +38,12 @@ def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLik
 
 
 def has_uneven_steps(settings: Mapping[str, Any]) -> bool:
-    """Return whether recorded settings make each embedding last from its frame until the next embedded frame."""
+    """Return whether time steps vary in length, because each lasts until the next keyframe or changed frame."""
     return not settings.get("per") and (settings.get("keyframes") is True or settings.get("min_change") is not None)
 
 
 def starts_with_frame(settings: Mapping[str, Any]) -> bool:
-    """Return whether recorded settings make each time step start with its one frame, instead of surrounding it."""
+    """Return whether, with these settings, the embedded frame is at the start of its time step, not in the middle."""
     if settings.get("per"):
         return False
     has_several_frames = any(settings.get(name) for name in ("stack_size", "every", "steps", "min_change"))
@@ -63,7 +65,7 @@ class TimeRanges:
     """Time ranges of one video, as (R,) arrays of seconds.
 
     Attributes:
-        steps_of: The features whose time steps these ranges are, if any.
+        steps_of: Set if the ranges are exactly the time steps of these features. Range k then covers only step k.
     """
 
     starts: Times
@@ -74,7 +76,10 @@ class TimeRanges:
 
 @dataclass(frozen=True)
 class StepLookup:
-    """For range r, `steps[firsts[r] : stops[r]]` are the indices of its time steps, and `weights` their durations."""
+    """The time steps that each of several time ranges covers.
+
+    Range r covers the steps `steps[firsts[r] : stops[r]]`. The same slice of `weights` has their durations.
+    """
 
     steps: Indices
     weights: Times
@@ -111,11 +116,11 @@ def find_words(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
 
 
 def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
-    """Find the time steps of each range. Unlike in `find_words`, a step's value holds for its entire duration.
+    """Find the time steps that each range covers.
 
-    A step that stands for many frames (`min_change`, `per`) is divided among the ranges that it covers, so `steps` may
-    have it several times. A range that contains no step's midpoint gets the step around it. The exception is a shot
-    without a keyframe or a frame of `quality`, because the step around it would describe another shot.
+    A step that summarizes many frames (`min_change`, `per`) is split among the ranges that it overlaps, so it may
+    appear several times. A range that is too short to contain a step's midpoint gets the step that overlaps it most.
+    Shots do not get this fallback for keyframes or `quality`, because that step's frame would be from another shot.
     """
     if ranges.steps_of is features:
         return _identity_lookup(len(features))
@@ -174,7 +179,7 @@ def _divide_into_seconds(starts: Times, ends: Times) -> tuple[Indices, Times, Ti
 def _find_by_time(steps: Indices, times: Times, lengths: Times, ranges: TimeRanges) -> StepLookup:
     """Assign each step to the ranges that contain its time. Times and lengths are in nanoseconds."""
     order = np.argsort(times, kind="stable")  # the steps of overlapping segments are not in order
-    # A cut exactly at a midpoint comes after the step's frame.
+    # With "right", a step whose time is exactly on a boundary belongs to the earlier range.
     range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
     firsts, stops = (times[order].searchsorted(edges, "right") for edges in (range_starts, range_ends))
     return StepLookup(steps[order], lengths[order] / NANOSECONDS, firsts, stops)

@@ -33,9 +33,11 @@ UNSPACED_CHARACTER = re.compile(
 )
 SENTENCE_PAUSE_SECONDS = 2.0  # ends a sentence even without punctuation
 MAX_SENTENCE_SECONDS = 30.0  # models sometimes omit all punctuation, and Thai has none
-# Weights for choosing where to divide a long phrase, in seconds of pause.
+# A long phrase is split where the score is highest: the pause in seconds, up to this maximum, minus a penalty for the
+# distance from the middle.
 MAX_SCORED_PAUSE_SECONDS, IMBALANCE_PENALTY = 1.0, 1.5
-CONTEXT_WORDS = 4  # before a period, to decide whether it ends a sentence: "der 1. und 2."
+# The number of words up to a period that are examined to decide if it ends a sentence, as in "der 1. und 2."
+CONTEXT_WORDS = 4
 
 # The limits of common subtitle style guides.
 MAX_LINE_WIDTH = 42  # a Chinese or Japanese character counts twice
@@ -51,7 +53,8 @@ TITLE = re.compile(
     r"\W*(Mrs?|Ms|Mme|Mlle|Dra?|Prof|Sra?|Srta|Hr|St|Mt|Sgt|Lt|Col|Capt|Gov|Sen|Rep|Rev|Nr|vs|e\.g|i\.e|cf"
     r"|z\.B|d\.h|bzw|vgl|sog|inkl)\."
 )
-# A period after these ends a sentence only if something else shows it: "in the U.S. Then", but "the U.S. Army".
+# A period after these abbreviations ends a sentence only if a pause or a typical first word follows. It does in "in the
+# U.S. Then", but not in "the U.S. Army".
 ABBREVIATION = re.compile(
     r"(.*\W)?((?:[^\W\d_]{1,2}\.)+[^\W\d_]|Inc|Ltd|Co|Corp|Bros|Jr|Gen|Ave|Blvd|Dept|Ft|etc|approx|ca|usw|evtl|ggf"
     r"|Messrs|Adm|Cmdr|Cpl|Maj|Hon|Pres|Fr|Ing|Dipl|Univ|Mio|Mrd|Str|[dhuvz])\."
@@ -59,7 +62,8 @@ ABBREVIATION = re.compile(
 BEFORE_NUMBER = re.compile(
     r"\W*(No|[Ff]ig|[Vv]ol|[Aa]rt|Abs|Abb|Kap|Tel|pp?|Jan|Feb|Mar|Apr|Aug|Sept?|O[ck]t|Nov|De[cz])\."
 )
-# German writes an ordinal with a period, and capitalizes the noun after it. An article or that noun gives it away.
+# German ordinals look like the end of a sentence, as in "am 3. Oktober". They are recognized by the article before
+# them, or by the noun after them.
 ORDINAL = r"(\d{1,3}|[IVX]+)\."
 ARTICLE = r"am|im|ins|vom|zum|zur|beim|der|die|das|den|dem|des|(jed|[dms]?ein|ihr|unser)e[mnrs]?|[dms]ein|ihr"
 ORDINAL_AFTER_ARTICLE = re.compile(rf"(?<!\w)(?<!\bI )(?i:{ARTICLE}) ({ORDINAL} (und|oder|bis) )?{ORDINAL}$")
@@ -75,9 +79,9 @@ SENTENCE_OPENER = re.compile(
     r"|Der|Die|Das|Den|Dem|Eine?|Diese[rs]?|Ich|Du|Er|Sie|Es|Wir|Ihre?|[MDS]eine?|Und|Aber|Oder|Doch|Dann|Danach|Da"
     r"|Dort|Hier|Jetzt|Heute|Wenn|Als|Wie|Wer|Wo|Warum|Am|Im|Ja|Nein)(?![\w.&-])"
 )
-ABBREVIATION_PAUSE_SECONDS = 0.8  # shows that the period of an abbreviation also ends the sentence
+ABBREVIATION_PAUSE_SECONDS = 0.8  # after an abbreviation, a pause this long ends the sentence
 
-# Scores of a break, in seconds of pause.
+# Added to or subtracted from the score of a possible break. A score of 1 is worth a pause of one second.
 CLAUSE_BONUS, INSIDE_WORD_PENALTY, INSEPARABLE_PENALTY = 0.6, 5.0, 10.0
 # Characters that belong to the next character: the leading vowels of Thai and Lao, and signs that stack consonants in
 # Khmer and Myanmar. The short a of Thai and Lao needs a final consonant.
@@ -123,7 +127,7 @@ def restore_spacing(words: Iterable[str]) -> Iterator[str]:
 
 
 def strip_spacing(pieces: Iterable[str]) -> list[str]:
-    """Convert words with leading spaces, as Whisper writes them, to the form in which they are stored."""
+    """Strip the leading spaces from Whisper's words, except where `join_words` could not restore the space."""
     words: list[str] = []
     for piece in pieces:
         word = piece.strip()
@@ -200,7 +204,10 @@ def _is_short_enough(phrase: Phrase) -> bool:
 
 
 def _is_paused_before(speech: FeaturesLike, index: int, seconds: float) -> bool:
-    """Return whether a pause of this length precedes a word. A pause within a syllable is an alignment error."""
+    """Return whether a pause of at least `seconds` precedes a word.
+
+    A pause within a syllable is ignored, because it can only come from wrong word timestamps.
+    """
     if speech.start_seconds[index] - speech.end_seconds[index - 1] < seconds:
         return False
     words = get_words(speech)
@@ -220,7 +227,7 @@ def _split_until(speech: FeaturesLike, words: range, fits: Callable[[Phrase], bo
 
 
 def _score_timing(speech: FeaturesLike, words: range, index: int) -> float:
-    """Score a break before a word, in seconds of pause. Breaks near the middle score higher."""
+    """Score a break before the word `index`. A longer pause and a position near the middle score higher."""
     pause = min(float(speech.start_seconds[index] - speech.end_seconds[index - 1]), MAX_SCORED_PAUSE_SECONDS)
     imbalance = abs(2 * (index - words.start) / len(words) - 1)  # 0 in the middle, 1 at the ends
     return pause - IMBALANCE_PENALTY * imbalance**2
@@ -257,7 +264,7 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
         return [join_words(words[indices.start : index]), join_words(words[index : indices.stop])]
 
     def rank(index: int) -> tuple[bool, bool, float]:
-        """A line that is too wide is better than a broken word, since `_fits_in_cue` then divides the cue."""
+        """Prefer breaks that keep words whole, then breaks whose lines fit, then natural and balanced breaks."""
         score = scores[index - indices.start]
         top, bottom = map(_measure_width, break_before(index))
         imbalance = abs(top - bottom) / MAX_LINE_WIDTH
@@ -267,6 +274,7 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
 
 
 def _measure_width(text: str) -> int:
+    """Return the width of a text in columns. Wide East Asian characters count as 2, and combining accents as 0."""
     if text.isascii():
         return len(text)
     spacing = (character for character in text if unicodedata.category(character) != "Mn")  # not accents
@@ -275,7 +283,8 @@ def _measure_width(text: str) -> int:
 
 def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:
     """Return whether the punctuation at the end of `text`, the last few words, ends a sentence."""
-    if not next_word.strip(CLOSERS):  # French sets its closing quotation mark apart
+    # The sentence is not over if the next word is only a closing quotation mark, which French writes after a space.
+    if not next_word.strip(CLOSERS):
         return False
     text = text.rstrip(CLOSERS)
     word = text.rpartition(" ")[2]
@@ -343,6 +352,7 @@ def _find_word_starts(text: str) -> set[int] | None:
     elif KANA.search(text):
         language = "japanese"
     elif HAN.search(text):
+        # Big5 encodes traditional characters, and GB2312 simplified characters. See which keeps more of the text.
         is_traditional = len(text.encode("big5", "ignore")) > len(text.encode("gb2312", "ignore"))
         language = "traditional_chinese" if is_traditional else "simplified_chinese"
     else:

@@ -46,13 +46,19 @@ class FeaturesLike(Protocol):
 
 
 def is_flow(shape: Sequence[int], settings: Mapping[str, Any] | None = None) -> bool:
-    """Return whether an array is optical flow, (N, 2, H, W). Only the settings tell it from a 2 × 2 grid of tokens."""
+    """Return whether an array is optical flow, (N, 2, H, W).
+
+    A 2 × 2 grid of tokens, (N, 2, 2, D), also fits that shape, so the settings are needed to rule it out.
+    """
     has_tokens = settings is not None and (settings.get("pool") == "tokens" or settings.get("layers"))
     return len(shape) == 4 and shape[1] == 2 and not has_tokens
 
 
 def get_measurement(key: str, shape: Sequence[int]) -> str | None:
-    """Return SPEECH or QUALITY if an array has that feature's key and shape. A plug-in may use the key alone."""
+    """Return SPEECH or QUALITY if an array holds that feature's measurements, or else None.
+
+    The shape is checked too, because a plug-in may use the same key for an embedding.
+    """
     width = {SPEECH: 1, QUALITY: len(MEASURE_UNITS)}.get(key)
     return key if tuple(shape[1:]) == (width,) else None
 

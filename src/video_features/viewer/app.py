@@ -174,7 +174,8 @@ class AccessGuard:
         cookie = f"video_features_token_{request['server'][1]}"  # browsers share a host's cookies among its ports
         if hmac.compare_digest(request.query_params.get("token", "").encode(), self._token.encode()):
             response = RedirectResponse("/")
-            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")  # the link may come from a chat
+            # "lax" lets the cookie work when the link was opened from another site, such as a chat.
+            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")
             return response
         if hmac.compare_digest(request.cookies.get(cookie, "").encode(), self._token.encode()):
             return self._app
@@ -182,7 +183,10 @@ class AccessGuard:
 
 
 def _route(path: str, handler: Callable[..., object], methods: list[str] | None = None) -> Route:
-    """Run `handler(request, **path_params)` in a thread. It returns a response or a JSON value; errors become 400."""
+    """Create a route that calls `handler(request, **path_params)` in a worker thread.
+
+    The handler returns a response or a JSON value. Expected errors become responses with the status 400.
+    """
 
     def respond(request: Request) -> Response:
         try:

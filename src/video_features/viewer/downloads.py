@@ -23,7 +23,7 @@ FAILURES_FILE = "failed.txt"
 
 
 def parse_rows(contents: FolderContents, content: bytes) -> list[SegmentRow]:
-    """Parse a JSON list of {video, start, end}. A request names videos by id, so it cannot name any other file."""
+    """Parse a JSON list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files."""
     rows = []
     for span in json.loads(content):
         video = contents.get_video(span["video"])

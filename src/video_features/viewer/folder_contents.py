@@ -75,7 +75,8 @@ class FolderContents:
         for video, id in zip(videos, video_ids, strict=True):
             video.id = id
             for item in video.features:
-                item.video = video  # the id must be set first: other threads may be reading this item
+                # Attach the video only after its id is set, because other threads may already be reading this item.
+                item.video = video
         return {video.id: video for video in videos}
 
     @cached_property
@@ -112,7 +113,10 @@ class FolderContents:
         return self.features[id]
 
     def _keep_unchanged_features(self, previous: dict[int, FeatureItem]) -> None:
-        """Assign feature ids. Unchanged outputs keep their `previous` items, which the search indexes refer to."""
+        """Assign feature ids, and reuse the `previous` item of each unchanged output.
+
+        The search indexes are keyed by these objects, so a new item would be indexed again.
+        """
         features = self._items.features
         kept = {}
         ids = self._assign_ids("features", (item.output.identity for item in features))
@@ -142,7 +146,7 @@ class FolderContents:
         return self._by_location[location]
 
     def _add_run_log(self, index: OutputIndex) -> None:
-        """Add the names that the models were given, and the failed and pending outputs."""
+        """Add what only the run log knows: the names that were passed to `extract`, and failed or pending videos."""
         groups: list[RunGroup] = []
         with suppress(OutputError):  # no run is logged
             groups = list_run_groups(RunLog(index.root))
@@ -160,7 +164,7 @@ class FolderContents:
 
 
 class FolderWatcher:
-    """Holds the latest contents. Scanning and indexing happen only on request."""
+    """Holds the latest snapshot of an output folder, and its search indexes. Both are updated only on request."""
 
     def __init__(self, contents: FolderContents) -> None:
         self.contents = contents

@@ -23,7 +23,8 @@ from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
 
 MAX_MAP_POINTS = 6000
-NUM_NEIGHBORS = 5  # more than one, so that an outlier with a duplicate is still an outlier
+# Several neighbors are averaged, so that an unusual video still counts as an outlier if it has one duplicate.
+NUM_NEIGHBORS = 5
 MAX_NEIGHBOR_CANDIDATES = 20_000  # videos
 NEIGHBOR_BATCH_SIZE = 256
 
@@ -82,7 +83,8 @@ class VideoNeighbors:
     nearest: int  # id of the most similar video
     similarity: float  # cosine similarity to the most similar video
     oddness: float  # 1 − mean similarity to the nearest videos
-    folder: str = ""  # the folder of most neighbors, unless it is the video's own; a folder is often a class label
+    # The folder that holds most of the neighbors, if it is not the video's own. It may indicate a wrong class label.
+    folder: str = ""
     misplaced: float = 0  # how much more similar the neighbors are than the nearest videos of the same folder
 
 
@@ -124,7 +126,10 @@ class DuplicateSampler:
         self._latest: dict[str, tuple[list[FeatureItem], Future[dict[str, Any]]]] = {}
 
     def get(self, contents: FolderContents, space: str, timeout: float, *, refresh: bool) -> dict[str, Any]:
-        """Return the samples, or {} after `timeout`. `refresh` recomputes them if they failed or the run changed."""
+        """Return sample pairs of duplicates, or {} if they are not ready within `timeout` seconds.
+
+        With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed.
+        """
         features = contents.spaces[space]
         previous, future = self._latest.get(space, (None, None))
         needs_refresh = False

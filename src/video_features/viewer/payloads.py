@@ -1,4 +1,4 @@
-"""The JSON responses of the viewer. Their keys are a released interface, which the scripts in static/ read."""
+"""The viewer's JSON responses. The scripts in static/ read their keys, which must stay backward compatible."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
 
-LABEL_COLUMNS = ("label", "text")  # the first of these columns that a table has labels its bars
+LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
 MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 
 
@@ -69,7 +69,7 @@ class ViewerApi:
         """Return the videos and the searchable models, or just the version if the client is up to date."""
         version = f"{self._server_id}-{self._watcher.changes}"
         contents = self.contents
-        if known_version:  # a rescan would slow down the first response
+        if known_version:  # The first request has no version. It starts no rescan, which would slow down the page load.
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
@@ -126,7 +126,7 @@ class ViewerApi:
         return [*self.table_lanes(video_id), *lanes]
 
     def table_lanes(self, video_id: int) -> list[JsonObject]:
-        """Return a lane for each segment table, in the form of a feature without an id."""
+        """Return a timeline lane for each of the user's segment tables, in the same JSON format as a feature."""
         contents = self.contents
         video = contents.get_video(video_id)
         return [_table_payload(table, contents, video) for table in self._tables]
@@ -160,7 +160,7 @@ class ViewerApi:
         return [_lane_payload(lane) for lane in lanes.iter_curves_around(seconds, PLAYHEAD_STEPS)]
 
     def similarity(self, feature_id: int) -> JsonObject:
-        """Return the self-similarity matrix as bytes, with 0 for the cosine similarity `low` and 255 for 1."""
+        """Return the cosine similarities of a video's time steps, as bytes: 0 is the minimum, `low`, and 255 is 1."""
         item = self.contents.get_features(feature_id)
         if not item.is_searchable:
             raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
@@ -182,7 +182,7 @@ class ViewerApi:
 
 @dataclass(frozen=True)
 class LabeledRange:
-    """A row of the table. The field names are JSON keys.
+    """A row of a segment table, as it is drawn on the timeline. The field names are JSON keys.
 
     Attributes:
         details: The other columns, as text.
@@ -221,7 +221,10 @@ class SegmentLane:
             log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
 
     def iter_ranges(self, contents: FolderContents, video: VideoItem, video_seconds: float) -> Iterator[LabeledRange]:
-        """Yield the rows of a video, ordered by their start. Each row takes the first layer that is free by then."""
+        """Yield a video's time ranges by start time.
+
+        Each range goes into the first layer where it overlaps no other.
+        """
         rows = self._get_rows_by_video(contents).get(video, [])
         layer_ends: list[float] = [0.0] * MAX_LAYERS
         for row in sorted(rows, key=lambda row: row.start_seconds or 0):

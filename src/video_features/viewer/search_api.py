@@ -1,4 +1,4 @@
-"""The viewer's JSON responses to searches. Their keys are a released interface, which static/search.js reads."""
+"""The viewer's search responses. static/search.js reads their JSON keys, which must stay backward compatible."""
 
 from __future__ import annotations
 
@@ -54,11 +54,15 @@ class SearchApi:
         return has_model and self._loaded_spaces.get(kind) != item.space
 
     def find_similar(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
-        """Search the embedding space of a feature. The client repeats the request until the response `is_final`.
+        """Search all videos of a feature's model for a text, an image, a class or a time range.
+
+        While videos are still being indexed, the results are partial. The client then repeats the request until the
+        response has `is_final`.
 
         Args:
-            params: `class`, `text`, or `start` and `end` in seconds of this feature's video, which are equal for
-                a single frame. With `first`, a large run is searched in a shortlist of videos only.
+            params: The URL parameters. The query is `class`, `text`, or a time range `start` to `end` (in seconds) of
+                this feature's video. The parameter `first` marks the client's first request, which gets a quick,
+                approximate response.
             image: The content of an image file, to search by instead.
         """
         contents = self._watcher.contents
@@ -66,19 +70,20 @@ class SearchApi:
         index = self._watcher.get_index(item.space)
         # A model without a text encoder is searched by the names of its predicted classes.
         is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(item))
-        query = None
         if not is_by_class:
             query, warnings = self._embed_query(item, params, image)
-        if "first" not in params or index.snapshot is None:
+        wants_quick_response = "first" in params
+        if not wants_quick_response or index.snapshot is None:
             index.wait(INDEX_WAIT_SECONDS)
         progress = index.progress
         entries = index.entries()
         state: JsonObject = {"indexed": progress, "is_final": contents.is_complete and progress == 1}
-        if query is None:
+        if is_by_class:
             return state | _class_results_payload(item, entries, params, is_final=state["is_final"])
         queries.check_query_vector(item, query)
         state["warnings"] = warnings
-        if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
+        if wants_quick_response and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
+            # Rank only the most promising videos now. The client's next request ranks all videos.
             entries = index.snapshot.shortlist(query, SHORTLIST_ROWS)
             state["is_final"] = False
         is_by_text = "text" in params and not image
@@ -87,7 +92,7 @@ class SearchApi:
     def score_video(
         self, feature_id: int, video_id: int, params: Mapping[str, str], image: bytes = b""
     ) -> list[JsonObject]:
-        """Return a detailed curve for each indexed output of one video. The query is given as in `find_similar`."""
+        """Return one video's similarity to a query over time, per output. The query is given as in `find_similar`."""
         contents = self._watcher.contents
         item, video = contents.get_features(feature_id), contents.get_video(video_id)
         query, _ = self._embed_query(item, params, image)
@@ -100,6 +105,7 @@ class SearchApi:
         contents = self._watcher.contents
         pattern = compile_phrase(text)
         errors: list[OutputError] = []
+        # One extra hit shows whether there are more than MAX_HITS.
         hits = list(
             islice(find_phrase_in_all(contents.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1)
         )
@@ -167,7 +173,7 @@ def _similarity_results_payload(
 def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
     """Return the saved embedding at a time, and any warning.
 
-    The end of a video is often too short for a time step of its own, and then gets the last step's embedding.
+    The last frames of a video often do not fill a time step. For those frames, the last step's embedding is used.
     """
     starts, ends = get_step_times(features)
     last = int(ends.argmax())
@@ -245,6 +251,7 @@ def _search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: boo
         candidates = [
             (probability, step, label)
             for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True)
+            # `seconds` is the time during which the class is the top prediction.
             if label in matching and (seconds or not top1_only)
         ]
         if candidates:

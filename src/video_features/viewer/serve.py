@@ -67,7 +67,8 @@ def prepare_server(
     except ImportError as error:
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
-    limit = None if segments else INITIAL_OUTPUTS  # the paths in a table are checked against all videos
+    # List all outputs at once if there are segment tables, because their paths are checked against all videos.
+    limit = None if segments else INITIAL_OUTPUTS
     api = ViewerApi(FolderContents(folder, limit=limit), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up

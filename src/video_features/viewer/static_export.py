@@ -95,6 +95,7 @@ def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]
 
 def _write_page(target: GuardedFolder, responses: dict[str, Any]) -> None:
     """Write the responses as a script, and an `index.html` that loads this script first."""
+    # Escape "<", so that no text in the data can be read as an HTML tag.
     text = json.dumps(responses).replace("<", "\\u003c")
     target.write_bytes(RESPONSES_FILE, f"{RESPONSES_PREFIX}{text};\n".encode())
     html = (STATIC / PAGE_FILE).read_text(encoding="utf-8")
@@ -113,7 +114,7 @@ def _write_filmstrip(video: VideoItem, target: GuardedFolder) -> bool:
 
 
 def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
-    """Copy the video, or transcode it if browsers cannot play it. Returns False if it is unreadable."""
+    """Copy the video, or transcode it if browsers cannot play it. Returns False if the video is unreadable."""
     try:
         with target.write(name) as temporary:
             if can_copy and video.path:
@@ -131,7 +132,7 @@ def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy
 def _is_exported(storage: Storage, name: str) -> bool:
     """Return whether an earlier export wrote a file.
 
-    `index.html` and the responses are recognized by their content. Any other file must be referenced by one of them.
+    `index.html` and `saved.js` are recognized by their content. Any other file must be referenced by one of the two.
     """
     if name == RESPONSES_FILE:
         return storage.read(name, len(RESPONSES_PREFIX)) == RESPONSES_PREFIX.encode()

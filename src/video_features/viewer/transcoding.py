@@ -146,7 +146,8 @@ def _transcode(location: str, path: Path, progress: Callable[[float], object]) -
                 if isinstance(sample, AudioChunk) and audio_encoder is not None:
                     mono = sample.waveform.mean(axis=1, keepdims=True)
                     audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
-                elif isinstance(sample, Frame):  # a track that ends in an error is previewed up to there
+                # Other samples are decoding errors. They are ignored, so a damaged video is previewed up to the damage.
+                elif isinstance(sample, Frame):
                     scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(even_width, even_height, "yuv420p")
                     video_encoder.write(scaled, sample.seconds, sample.end_seconds)
                     progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)

@@ -117,7 +117,8 @@ def classify(
         smooth_seconds: The width of the moving average over the probabilities. By default, the 10th percentile of the
             labeled durations, at most 5 s.
         video_root: As for `read_list`, for a table that has video IDs in place of paths.
-        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
+        precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
+            default, this is detected from the files' durations.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         output: Path or URL of a table to save the predictions in, as `SegmentTable.save` does.
         figure: Path or URL of a PNG, SVG or PDF file for the confusion matrix and the ranking.

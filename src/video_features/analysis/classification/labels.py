@@ -205,7 +205,8 @@ def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
         return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True), np.zeros(1))
     check_timestamps(starts, ends, output.source)
     settings = output.metadata.provenance.settings
-    times = starts.clip(0) if settings.get("keyframes") or starts_with_frame(settings) else (starts + ends) / 2
+    is_frame_at_start = settings.get("keyframes") or starts_with_frame(settings)
+    times = starts.clip(0) if is_frame_at_start else (starts + ends) / 2
     order = np.argsort(times, kind="stable")
     return Steps(vectors[order], starts[order], ends[order], times[order])
 
@@ -488,6 +489,7 @@ def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) ->
     """
     starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
     lookup = find_steps(features, TimeRanges(starts, ends))
+    # For each time step, the labeled ranges that cover it.
     covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]
     for labeled, part in zip(ranges, lookup.slices(), strict=True):
         for found in covering[part]:

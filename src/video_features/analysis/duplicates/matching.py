@@ -90,6 +90,7 @@ class DuplicateMatcher:
             columns = _align_monotonic(similarities)
             cosines = similarities[np.arange(len(rows)), columns]
             similarity = _similarity_quantile(cosines, weights, self._share)
+            # The reported range runs from the first to the last time step that matches well.
             first, last = np.flatnonzero(cosines >= similarity - SIMILARITY_SLACK)[[0, -1]]
             span = query.times.item(rows[first], 0), query.times.item(rows[last], 1)
             original_span = target.times.item(columns[first], 0), target.times.item(columns[last], 1)
@@ -162,6 +163,7 @@ class CrossSetMatcher(DuplicateMatcher):
         selected: dict[int, Match] = {}
         for voter, candidates in enumerate(with_progress_bar(self._candidates, "Comparing videos", self._progress)):
             for candidate in sorted(candidates):
+                # Side 1 is the set `against`. `video` must be from the set that is being checked.
                 video, other = (candidate, voter) if self._sides[voter] else (voter, candidate)
                 for match in self._match_shorter_in_longer(video, other):
                     if match.similarity >= threshold and (video not in selected or match.mean > selected[video].mean):

@@ -64,6 +64,7 @@ class NeighborSearch:
         """
         if sides is None:
             sides = owners
+        # Compares the sides of two rows. The similarity of a pair that is not allowed is multiplied by False, or 0.
         is_neighbor = np.not_equal if both_ways else np.greater
         if both_ways:
             rows = self._random.permutation(rows)  # mixes identical vectors of different sides
@@ -83,15 +84,15 @@ class NeighborSearch:
 
     def _split(self, rows: Indices) -> list[Indices]:
         """Group rows by the nearest of some random centroids."""
-        leaves = len(rows) / TARGET_CLUSTER_SIZE
-        levels = math.ceil(math.log(leaves, MAX_CENTROIDS))
-        count = math.ceil(leaves ** (1 / levels))  # equal fan-out on each level
-        sample = self._vectors[self._random.choice(rows, SAMPLES_PER_CENTROID * count)]
+        num_final_clusters = len(rows) / TARGET_CLUSTER_SIZE
+        levels = math.ceil(math.log(num_final_clusters, MAX_CENTROIDS))
+        num_centroids = math.ceil(num_final_clusters ** (1 / levels))  # equal fan-out on each level
+        sample = self._vectors[self._random.choice(rows, SAMPLES_PER_CENTROID * num_centroids)]
         # Center the vectors, because their common mean does not help to tell them apart.
         mean = sample.mean(axis=0, keepdims=True)
         sample -= mean
         # A single k-means step: with more, all rounds would converge to similar clusters.
-        centroids = l2_normalize(self._random.standard_normal((count, sample.shape[1]), np.float32))
+        centroids = l2_normalize(self._random.standard_normal((num_centroids, sample.shape[1]), np.float32))
         assigned = self.dot(sample, centroids).argmax(axis=1)
         centroids = l2_normalize(np.stack([sample[assigned == label].sum(axis=0) for label in np.unique(assigned)]))
         offsets = self.dot(mean, centroids)

@@ -65,6 +65,7 @@ class BaselineEstimator:
     def estimate(self, metric: Metric) -> MetricValues:
         """Return the baseline, or raise TooFewSamplesError with the reason why there is none."""
         real, fake = self._real, self._fake
+        # With one embedding per video, the samples are independent, and an unbiased distance has the expected value 0.
         if metric.is_unbiased and all(side.count_samples() == side.metadata.videos for side in (real, fake)):
             return {metric.name: 0.0}
         keeps_ratio = metric.size_sensitivity == 0
@@ -92,6 +93,7 @@ class BaselineEstimator:
         if sensitivity is None and growth > NEGLIGIBLE_GROWTH:
             halves, half_size = _evaluate(metric, [half for replica in replicas for half in replica.halves()])
             if 0 < values[metric.name] < halves[metric.name]:
+                # The slope of the line through the two measured sizes, relative to a line through the origin.
                 sensitivity = min(1, (1 - values[metric.name] / halves[metric.name]) / (1 - half_size / size))
         if sensitivity is None:
             sensitivity = 1

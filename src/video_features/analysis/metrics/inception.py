@@ -36,6 +36,7 @@ class InceptionScore(Metric):
         sums = [self._group_sums(group) for group in generated if group.sample]
         require_samples(1, len(sums))
         count, probabilities, entropy = map(sum, zip(*sums, strict=True))
+        # The mean KL divergence equals the entropy of the mean distribution minus the mean entropy.
         return {self.name: float(np.exp(_entropy(np.divide(probabilities, count)) - entropy / count))}
 
     def _sum_group(self, group: VideoGroup) -> tuple[int, Matrix, float]:

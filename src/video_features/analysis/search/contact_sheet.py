@@ -89,6 +89,7 @@ def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
 def _draw_text(sheet: Image.Image, text: str, position: tuple[int, int], width: int, background: str = "white") -> None:
     """Draw one line, clipped to a width."""
     line = Image.new("RGB", (width, LINE_HEIGHT), background)
+    # No more than `width` characters can fit into `width` pixels, so the rest need not be rendered.
     ImageDraw.Draw(line).text((0, 0), escape_unprintable(text[:width]), "black", _load_font())
     sheet.paste(line, position)
 

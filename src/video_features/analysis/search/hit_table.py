@@ -127,6 +127,6 @@ def _format_extra(value: str | float) -> str:
 
 
 def _format_clock(seconds: float) -> str:
-    minutes, tenths = divmod(round(10 * seconds), 600)
+    minutes, tenths = divmod(round(10 * seconds), 600)  # a minute has 600 tenths of a second
     hours, minutes = divmod(minutes, 60)
     return f"{hours}:{minutes:02}:{tenths / 10:04.1f}" if hours else f"{minutes}:{tenths / 10:04.1f}"

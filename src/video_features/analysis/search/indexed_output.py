@@ -55,6 +55,7 @@ class Chunk:
         weights = _to_weights(starts, ends)
         center = (weights / weights.sum()).astype(np.float32) @ vectors
         residuals = vectors - center
+        # Map each row's largest magnitude to 127, the int8 maximum. `initial` avoids a scale of 0.
         scales = np.abs(residuals).max(axis=1, keepdims=True, initial=1e-12) / 127
         levels = np.rint(residuals / scales)
         rows["start"], rows["end"] = starts, ends

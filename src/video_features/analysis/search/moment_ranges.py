@@ -106,6 +106,7 @@ class ScoredSteps:
         level = float(np.median(scores[np.abs(middles - middles[position]) <= PEAK_SECONDS / 2 + TIME_TOLERANCE]))
         threshold = level - max(MIN_DROP, DROP_RATIO * level)
         areas = (scores - threshold) * np.maximum(ends - starts, MIN_STEP_SECONDS)
+        # On each side, extend the range to where the summed area above the threshold is largest.
         before = np.cumsum(areas[position::-1]).argmax()
         after = np.cumsum(areas[position:]).argmax()
         return peak - int(before), peak + int(after)

@@ -70,13 +70,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
+MATCH_PROBABILITY = 1e-3  # a warning is logged if a text's best hit has a lower match probability
 # Settings that do not apply to a query image.
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *list_settings(Group.SKIPPING))
 
 MAX_QUERY_PIXELS = 50_000_000
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
-# Replaces the reader's advice, which names options of `extract`.
+# The hint for an unusual query image. The decoder's own hints name options that only `extract` has.
 IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
 
 
@@ -86,7 +86,8 @@ class _ModelKey:
 
     Attributes:
         settings: As JSON, to be hashable.
-        fingerprint: Covers the weights, because a path or name in `settings` may later refer to another checkpoint.
+        fingerprint: A hash that includes the weights. `settings` is not enough, because the same path or model name may
+            later refer to another checkpoint.
     """
 
     feature: str
@@ -95,7 +96,7 @@ class _ModelKey:
 
     @classmethod
     def from_output(cls, saved: FeatureItem, settings: dict[str, Any] | None = None) -> _ModelKey:
-        """Use the output's own settings unless others are given."""
+        """Return the key of the model that computed an output. `settings` replaces the recorded settings."""
         if settings is None:
             settings = _model_settings(saved)
         fingerprint = saved.metadata.provenance.get_fingerprint() if saved.metadata else ""
@@ -126,7 +127,10 @@ def select_transcripts(items: FolderItems) -> list[FeatureItem]:
 
 
 def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
-    """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
+    """Return the outputs of the model to search.
+
+    The model must match `feature`, and be able to embed all queries. Raises SettingsError unless exactly one does.
+    """
     spaces = items.list_spaces()
     groups = [group for group in spaces if group.first.output.matches(feature)]
     if not groups:
@@ -257,9 +261,12 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
     from .text_embeddings import TEXT_BATCH_SIZE
 
     encode = _text_encoder(_ModelKey.from_output(saved))
+    # The text encoder matches only the model's first array. `array_key` is set if another array was chosen.
     if saved.array_key:
-        first = next(iter(saved.output.metadata.shapes))
-        raise SettingsError(f"{saved.model} embeds texts only for {first}", hints=[Hint("use {key}", key=first)])
+        first_key = next(iter(saved.output.metadata.shapes))
+        raise SettingsError(
+            f"{saved.model} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
+        )
     _warn_if_weights_changed(saved)
     starts = range(0, len(texts), TEXT_BATCH_SIZE)
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
@@ -313,7 +320,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
 
 
 def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vectors:
-    """Embed a time range of a video in the space of `saved`: from its saved embeddings, or by running the model."""
+    """Embed a time range of a video with the model of `saved`. The video's saved embeddings are used if it has any."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
     is_array = video.is_in_memory
@@ -387,7 +394,7 @@ def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) ->
     """Return an image as uint8 (H, W, 3), and the reader's warnings about it.
 
     Args:
-        image: A path, the content of a file, or a PIL image. Of an animation, the first frame is read.
+        image: A path, the content of a file, or a PIL image. For an animation, the first frame is used.
         options: The decoding options with which the searched features were extracted.
 
     Raises:
@@ -414,7 +421,8 @@ def _find_file(location: str) -> Path:
 
 def _read_upload(content: bytes, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
     image_format = _check_header(io.BytesIO(content))
-    if image_format is None:  # FFmpeg would also open a playlist, and the files that it names
+    # Do not pass unknown uploads to FFmpeg. An upload could be a playlist, which would make FFmpeg open other files.
+    if image_format is None:
         raise SettingsError(UNSUPPORTED_IMAGE_MESSAGE)
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, f"image.{image_format.lower()}")
@@ -458,7 +466,7 @@ def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, So
     warnings = SourceWarnings("the image")
     warnings.is_quiet = True
     try:
-        image.load()  # or else `render_image` might change how the caller's image is decoded
+        image.load()  # Decode now. Otherwise, `render_image` might change the decoder settings of the caller's image.
         return render_image(image, image.copy, ColorTags(), Renderer(options, warnings), "the image"), warnings
     except (MediaError, OSError) as error:
         raise SettingsError(one_line_message(error)) from error

@@ -42,11 +42,11 @@ class Query:
 
 
 class TextQuery(Query):
-    """A description of what is seen or heard, which is also its label."""
+    """A query that describes what is seen or heard. `label` holds the text."""
 
 
 class SpokenQuery(Query):
-    """Words to find in transcripts, which are also its label."""
+    """A query for words in transcripts. `label` holds the words."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -125,7 +125,7 @@ def _parse_json_object(line: str) -> Mapping[str, Any]:
 
 
 def _parse_query(name: str, value: object, number: int) -> Query:
-    """Parse a value of the argument `name` of `search`. `number` labels an image that has no path."""
+    """Parse one query. `name` is its kind: text, image, like or said. An in-memory image is labeled by `number`."""
     if name == "image":
         return _parse_image(value, number)
     if name == "like":
@@ -137,7 +137,7 @@ def _parse_query(name: str, value: object, number: int) -> Query:
     if name == "said":
         return SpokenQuery(value)
     option = _get_option_for_file(value)
-    # Unlike pathlib, os.path accepts a text of any length.
+    # `Path.is_file` would raise an error for a text that is too long to be a file name.
     if option and os.path.isfile(value):  # noqa: PTH113
         raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
     return TextQuery(value)

@@ -1,7 +1,7 @@
 """Rank time steps by cosine similarity to a query, and merge neighboring steps into hits.
 
 The ranking is exact. One pass over the 8-bit index gives each output an upper bound for its scores. An output's saved
-embeddings are read and scored only once no known hit beats that bound, so most are never read.
+embeddings are read and scored only when its bound exceeds the score of every pending hit, so most are never read.
 
 `moment_ranges.py` then decides the time range of each hit.
 """
@@ -58,10 +58,14 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
 
 
 def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterator[SearchHit]:
-    """Skip each hit that overlaps an earlier hit from another output of its video, such as another time range."""
+    """Yield the hits, without a hit that overlaps an earlier hit from a different output of the same video.
+
+    A video has several outputs if, for example, overlapping time ranges were extracted separately.
+    """
     listed: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
     for saved, hit in hits:
-        size_bytes = saved.metadata.source.size_bytes if saved.metadata else None  # a path may have held other videos
+        # The file size distinguishes different videos that were extracted from the same path.
+        size_bytes = saved.metadata.source.size_bytes if saved.metadata else None
         by_output = listed.setdefault((hit.video, size_bytes), {})
         earlier = (other for output, others in by_output.items() if output is not saved for other in others)
         if not any(_are_overlapping(hit, other) for other in earlier):
@@ -87,7 +91,10 @@ def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> Scores
 def _iter_best_first(
     outputs: Sequence[IndexedOutput], direction: Vectors, bounds: Scores, merge: bool
 ) -> Iterator[tuple[FeatureItem, SearchHit]]:
-    """Yield the hits of all outputs by descending score. An output is read only once its bound is the highest."""
+    """Yield the hits of all outputs by descending score.
+
+    `bounds` has an upper bound on each output's scores. An output is read only when it could have the next best hit.
+    """
     # One item per output: (−score, index, its best remaining hit or None while it is unread, its further hits).
     queue: list[tuple[float, int, SearchHit | None, Iterator[SearchHit] | None]]
     queue = [(-bound, index, None, None) for index, bound in enumerate(bounds.tolist())]

@@ -184,7 +184,7 @@ def _list_query_inputs(queries: Sequence[Query]) -> list[object]:
 
 
 def _warn_about_unmatched(queries: Sequence[Query], rows: dict[Query, list[Hit]]) -> None:
-    """Name the queries without hits, unless the whole result is empty."""
+    """Warn about the queries that have no hits, but only if other queries do have hits."""
     unmatched = [query.label for query in queries if not rows[query]]
     if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
@@ -260,14 +260,15 @@ def _search_embeddings(
 
 
 def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int) -> list[Searched]:
-    """Return the outputs for which the cache does not have the given chunk.
+    """Return the outputs that are not indexed yet. An output is indexed if the cache has its chunk number `chunk`.
 
     If the cache would then hold more outputs than the folder, evict the outputs that were deleted or rewritten.
     """
     cached = cache.list_keys(chunk)
     new = [saved for saved in outputs if saved.version not in cached]
     if len(cached) + len(new) > len(index.listing.outputs):
-        searched_keys = {saved.version for saved in outputs}  # these may be of another array than the first
+        # If a non-default array is searched, its cache keys differ from the default keys, so keep both.
+        searched_keys = {saved.version for saved in outputs}
         cache.keep_only(searched_keys.union(get_index_key(output) for output in index.listing.outputs))
     return new
 
@@ -313,7 +314,8 @@ def _to_probable_rows(
     threshold = options.min_probability
     warn_below = MATCH_PROBABILITY if threshold is None else threshold
     if rows and rows[0].probability < warn_below:
-        # The hits are kept by default: a single word, such as "woman", is improbable even if it ranks correctly.
+        # By default, improbable hits are kept. A one-word query such as "woman" gets low probabilities even if its hits
+        # are right.
         label, best = escape_unprintable(query.label), rows[0].probability
         cause = f'nothing matches "{label}" with confidence (best probability {best:.2g})'
         advice = Hint("lower {min_probability}") if threshold else "the hits are only the closest moments"

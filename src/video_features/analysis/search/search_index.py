@@ -70,7 +70,7 @@ class IndexEntry(IndexedOutput):
 
 @dataclass(frozen=True)
 class PcaSketch:
-    """The projection of an entry onto the principal axes."""
+    """The embeddings of one output after PCA: three components for the map, and more as int8 for a quick search."""
 
     coordinates: Vectors  # (N, 3)
     quantized: npt.NDArray[np.int8]  # (N, PCA_COMPONENTS)
@@ -87,7 +87,10 @@ class IndexSnapshot:
 
     @classmethod
     def build(cls, entries: Sequence[IndexEntry], previous: IndexSnapshot | None) -> IndexSnapshot:
-        """Reuse the previous PCA until the number of embeddings doubles, so that the map and colors stay stable."""
+        """Project the entries with a PCA.
+
+        The previous PCA is reused until the number of embeddings doubles, so that the map and its colors stay stable.
+        """
         count = sum(map(len, entries))
         base = previous
         if base is None or count >= 2 * base.fitted:
@@ -101,7 +104,7 @@ class IndexSnapshot:
         return PcaSketch(components[:, :3].copy(), np.rint(127 * components).astype(np.int8))
 
     def shortlist(self, query: Vectors, num_steps: int) -> list[IndexEntry]:
-        """Return the entries whose sketches match the query best, until they total `num_steps`."""
+        """Return the outputs that best match a query after PCA, as many as it takes to reach `num_steps` time steps."""
         entries = list(self.sketches)
         projected = query @ self.axes
         best = [(sketch.quantized.astype(np.float32) @ projected).max() for sketch in self.sketches.values()]
@@ -111,7 +114,11 @@ class IndexSnapshot:
 
 
 def sample_steps(entries: Sequence[IndexEntry], budget: int) -> Iterator[tuple[IndexEntry, int]]:
-    """Yield evenly spaced time steps. Videos get equal shares, so that a long film cannot drown out short clips."""
+    """Yield at most `budget` evenly spaced time steps, as (output, step).
+
+    Each video gets an equal share, so that a long film cannot drown out short clips.
+    """
+    # Short videos come first, so that the share that they cannot use goes to the longer videos.
     selected = sorted((entries[index] for index in sample_evenly(len(entries), budget)), key=len)
     for done, entry in enumerate(selected):
         steps = sample_evenly(len(entry), budget // (len(selected) - done))
@@ -142,6 +149,7 @@ class SearchIndex:
         with self._changed:
             if features != self._wanted:
                 self._wanted = features
+                # A progress of 1 means that no indexing thread is running.
                 if self.progress == 1:
                     self.progress = 0.0
                     threading.Thread(target=self._index_until_current, name="index", daemon=True).start()
@@ -156,7 +164,7 @@ class SearchIndex:
         return [entry for entry in entries if entry]
 
     def _index_until_current(self) -> None:
-        """Repeat indexing passes until a pass ends without `update` having changed the wanted outputs."""
+        """Index the wanted outputs, and start over if `update` has changed them in the meantime."""
         while True:
             wanted = self._wanted
             # An output may have been deleted in the meantime, which the next rescan will detect.
@@ -171,7 +179,7 @@ class SearchIndex:
 
     def _index(self, wanted: Sequence[FeatureItem]) -> None:
         for done, item in enumerate(wanted):
-            if not self._wanted:  # closed
+            if not self._wanted:  # the viewer is closing, and has called `update(())`
                 return
             if item not in self._entries:
                 # An output may be damaged or lack timestamps. The viewer reports this in the video's timeline.

@@ -50,12 +50,13 @@ PLAIN_LETTERS = str.maketrans(
         "\u2044": "/",
     }
 )
-# A match may begin or end at any of these characters. Korean has spaces, but attaches particles to its words.
+# Characters of scripts in which a match may begin or end anywhere, because spaces do not delimit their words. Korean is
+# included because it attaches particles to words.
 UNSPACED = f"(?:{UNSPACED_CHARACTER.pattern}|[\uac00-\ud7af])"
 INSIDE_WORD = f"(?!{UNSPACED})[^ -]"
 # Chinese writes a full-width comma between clauses, never within a number. Arabic has separators of its own.
 PLAIN_SEPARATORS = str.maketrans({"\uff0c": ";", "\u066b": ".", "\u066c": "'"})
-# Unicode normalization turns fractions and exponents into plain digits: 3½ into 31/2, and 10² into 102.
+# Where to insert a space before Unicode normalization, which would otherwise turn 3½ into 31/2, and 10² into 102.
 FRACTION_OR_EXPONENT = re.compile(r"(?<=\d)(?=[¼-¾⅐-⅞¹²³⁰⁴-⁹])")
 NUMBER_PUNCTUATION = ".,:/'"
 # The languages that write two and a half thousand as 2.500 or 2 500, and where 2,500 is a decimal.
@@ -63,7 +64,7 @@ DECIMAL_COMMA_LANGUAGE = re.compile(
     "af|az|be|bg|bs|ca|cs|da|de|el|es|et|eu|fi|fo|fr|gl|hr|hu|hy|id|is|it|ka|kk|lb|lt|lv|mk|nl|nn|no|pl|pt|ro|ru|sk|sl|"
     "sq|sr|sv|tr|uk|uz|vi"
 )
-FOLDING_VERSION = 1  # the number under which a folded transcript is cached
+FOLDING_VERSION = 1  # the version of the text normalization; part of the cache key of a transcript
 
 
 @dataclass(frozen=True)
@@ -73,10 +74,11 @@ class NumberStyle:
     thousands: re.Pattern[str]
 
     def fold(self, text: str) -> str:
-        """Fold the punctuation that `_fold` has left. The length stays the same."""
+        """Normalize the punctuation in numbers, as in `1,000.5` → `1_000.5`. The text keeps its length."""
         text = self.thousands.sub(lambda number: re.sub(r"\D", "_", number[0]), text)
         text = re.sub(r"\d+(?:,\d+){2,}", lambda numbers: numbers[0].replace(",", "-"), text)  # a list: 1,2,3
         text = re.sub(r"(?<=\d),(?=\d)", ".", text)
+        # Any punctuation that is not part of a number becomes a hyphen.
         return re.sub(r"[,']|[.:/](?!\d)|(?<!\d)[:/]|(?<=[^\d ])\.", "-", text)
 
 
@@ -91,7 +93,7 @@ PhrasePatterns = dict[NumberStyle, re.Pattern[str]]
 
 
 def compile_phrase(phrase: str) -> PhrasePatterns:
-    """Return the patterns that find a phrase in folded text. Raises SettingsError if it has no words."""
+    """Compile a phrase into one regex per number style. Raises SettingsError if the phrase has no words."""
     return {style: _compile_for_style(phrase, style) for style in (DECIMAL_POINT, DECIMAL_COMMA)}
 
 
@@ -102,7 +104,7 @@ def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
     if not letters:
         raise SettingsError(f"said: expected a word or a phrase, got {short_repr(phrase)}")
     first, last = letters[0][1], letters[-1][1]
-    # Looking behind only after the first letter lets the regex engine skip ahead to that letter.
+    # The word boundary is checked after the first letter, because a regex that starts with a literal is much faster.
     pattern = first if _is_unspaced(first) else f"{re.escape(first)}(?<!{INSIDE_WORD}.)"
     for (_, before), (separators, letter) in pairwise(letters):
         pattern += _get_gap_pattern(before, separators, letter) + re.escape(letter)
@@ -110,7 +112,10 @@ def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
 
 
 def _get_gap_pattern(before: str, separators: str, after: str) -> str:
-    """Return the pattern for what a transcript may have between two letters, where the query has `separators`."""
+    """Return a regex for the spaces and hyphens that a transcript may have between two characters of a query.
+
+    `separators` is what the query itself has between the characters `before` and `after`.
+    """
     if (before + after).isdecimal():  # 35 is not 3-5
         return "[ -]+" if separators else "_?"
     if set(separators) == {"-"} or _is_unspaced(before + after):  # e-mail finds email
@@ -119,7 +124,10 @@ def _get_gap_pattern(before: str, separators: str, after: str) -> str:
 
 
 def load_folded_text(saved: FeatureItem, cache: IndexCache) -> str:
-    """Return the folded transcript of a `speech` output. Raises OutputError if it is not cached, and unreadable."""
+    """Return an output's transcript with case, accents and punctuation normalized. The result is cached.
+
+    Raises OutputError if the output has to be read and is unreadable.
+    """
     content = cache.get(saved.version, FOLDING_VERSION)
     if content is None:
         speech = saved.output.load()
@@ -134,7 +142,10 @@ def find_phrase_in_all(
     cache: IndexCache,
     errors: list[OutputError] | None = None,
 ) -> Iterator[SearchHit]:
-    """Yield each time that a phrase is said, by video and time. With `errors`, unreadable outputs are listed there."""
+    """Yield every occurrence of a phrase, ordered by video and time.
+
+    An unreadable transcript raises OutputError. If the list `errors` is given, the error is appended to it instead.
+    """
     by_video: dict[VideoItem, list[FeatureItem]] = {}
     for saved in transcripts:
         by_video.setdefault(saved.video, []).append(saved)
@@ -187,7 +198,11 @@ def _fold_words(speech: Features) -> list[str]:
 
 @lru_cache(maxsize=1 << 14)
 def _fold(text: str) -> str:
-    """Fold case, accents and punctuation. Number punctuation is left to `NumberStyle`, as a number can span words."""
+    """Normalize case, accents and punctuation for matching.
+
+    Punctuation that may be part of a number is kept. `NumberStyle.fold` handles it after the words are joined, because
+    a number can span several words.
+    """
     text = FRACTION_OR_EXPONENT.sub(" ", text.translate(PLAIN_SEPARATORS))
     decomposed = unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", text).casefold())
     plain = unicodedata.normalize("NFC", ACCENTS.sub("", decomposed)).translate(PLAIN_LETTERS)

@@ -53,7 +53,7 @@ class TextEmbedder:
         return list(map(to_unit_length, states)) if self._stream.postprocess is normalize_embeddings else states
 
     def describe_truncation(self, texts: Sequence[str]) -> str | None:
-        """Return the warning that a call logs if texts are too long. A plug-in's encoder may not report this."""
+        """Return a warning if the encoder would truncate a text. None if it would not, or does not report it."""
         return self._encode.describe_truncation(texts) if hasattr(self._encode, "describe_truncation") else None
 
 
@@ -70,7 +70,7 @@ def save_text_embeddings(embeddings: Vectors | list[Vectors], path: PathLike, gu
 
 
 def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
-    """Embed the queries of a benchmark in the layout that its code reads, and return their number.
+    """Embed a benchmark's text queries, save one file per query as its code expects, and return their number.
 
     Args:
         file: JSON Lines with `qid` and `query`, as in the annotations of QVHighlights.

@@ -31,7 +31,7 @@ from .saved_videos import LoadedVideo, SavedRun
 log = logging.getLogger(__name__)
 
 Cells = dict[str, Sequence[Any]]  # one value per row; columns without values may be left out
-DECIMALS = 4  # of measures, probabilities and similarities, whose further digits are noise
+DECIMALS = 4  # for measures, probabilities and similarities; further digits are only noise
 TIME_DECIMALS = 6  # microseconds, as in segment tables
 LOUDNESS_DECIMALS = 2
 LIST_COLUMNS = ("path", "id", "start", "end", "box")  # these have a meaning when the table is read as a list of videos
@@ -45,7 +45,7 @@ class ColumnGroup(Protocol):
 
 
 class SourceColumns:
-    """The duration of the row, and the upright size, rate and duration of its video."""
+    """Columns with each row's duration, and with its video's displayed frame size, frame rate and duration."""
 
     @property
     def types(self) -> Mapping[str, type]:
@@ -90,7 +90,7 @@ class QualityColumns:
 
 
 class NumberColumns:
-    """The mean of each array of a user's model that has one number per time step. Steps with NaN are skipped."""
+    """Columns for the scalar outputs of a user's model, averaged over each row's time range. NaN is skipped."""
 
     def __init__(self, label: str, keys_by_column: Mapping[str, str]) -> None:
         self._label = label
@@ -120,12 +120,13 @@ class NumberColumns:
 
 
 def _average_measured(numbers: npt.NDArray[Any], weights: npt.NDArray[np.float64]) -> float | None:
-    """Return the weighted mean without NaN. The scale of the numbers is unknown, so no decimals are cut off."""
+    """Return the weighted mean, ignoring NaN. The mean is not rounded, because a user's values may be tiny."""
     is_measured = ~np.isnan(numbers)
     if not is_measured.any():
         return None
     measured = numbers[is_measured].astype(np.float64)
-    mean = measured[0] + np.average(measured - measured[0], weights=weights[is_measured])  # exact for equal numbers
+    # Average the offsets from the first value, so that the mean of equal values has no rounding error.
+    mean = measured[0] + np.average(measured - measured[0], weights=weights[is_measured])
     if numbers.dtype in (np.float16, np.float32):
         return float(str(np.float32(mean)))  # 0.1 instead of 0.10000000149
     return float(mean)
@@ -163,7 +164,10 @@ def _list_number_keys(label: str, outputs: Sequence[SavedOutput]) -> list[str]:
 
 
 class PredictionColumns:
-    """The class with the highest mean probability. A step counts as 0 for classes that are not among its top five."""
+    """Columns with the class that has the highest mean probability in each row's time range, and that probability.
+
+    Only a time step's top five classes are saved, so all other classes count as 0 for that step.
+    """
 
     def __init__(self, label: str, prefix: str) -> None:
         self._label = label
@@ -189,7 +193,10 @@ class PredictionColumns:
 
 
 def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[PredictionColumns]:
-    """Yield the columns of each feature with predictions. If there are several, their names start with the feature."""
+    """Yield prediction columns for each feature that has predictions.
+
+    With several such features, each column name is prefixed with its feature, as in `clip_prediction`.
+    """
     labels = [label for label, outputs in run.by_label.items() if any(output.has_predictions for output in outputs)]
     labels = run.narrow_labels(labels, feature)
     features = [run.by_label[label][0].feature for label in labels]
@@ -227,7 +234,8 @@ class SimilarityColumns:
         self.label = example.model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
         self._embed = partial(compute_query_vectors, run.index, example, queries)
-        self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
+        # The texts are embedded on first use, so that an invalid `where` fails before the model is loaded.
+        self._vectors: npt.NDArray[np.float32] | None = None
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
         features = video.get(self.label)
@@ -253,7 +261,11 @@ class _Match(NamedTuple):
 
 
 class DuplicateColumns:
-    """The group of a row that overlaps a duplicate or its original, and whether most of the row is a duplicate."""
+    """Columns from the results of `duplicates`.
+
+    `duplicate_group` is set if a row overlaps a duplicate or its original. `is_duplicate` is True if more than half of
+    the row's time range is a duplicate.
+    """
 
     def __init__(self, index: OutputIndex, pairs_file: str) -> None:
         self.types = {"duplicate_group": int, "is_duplicate": bool}
@@ -264,7 +276,8 @@ class DuplicateColumns:
             if not {"twin", "twin_start", "twin_end", "group"} <= row.columns.keys():
                 raise SettingsError(f"{display_location(pairs_file)}: expected the pairs that `duplicates` writes")
             path, original = get_path(row.path), get_path(str(row.twin))
-            # Two outputs of one file are no duplicate, unless `--against` has dropped a file that is in both sets.
+            # A file that is paired with itself is not a duplicate. The exception is a file that is in both sets of
+            # `duplicates --against`, and is therefore missing from the keep list.
             if path == original:
                 if kept is None:
                     kept = set(map(get_path, _list_kept_paths(index, pairs_file)))
@@ -307,13 +320,13 @@ def find_pairs_file(root: Location) -> str | None:
 
 
 def _to_cells(values: npt.NDArray[np.float64], decimals: int = DECIMALS) -> list[float | None]:
-    """Round values as they are saved, so that a condition gives the same rows here and on the file. NaN is None."""
+    """Round values, and replace NaN with None. Rounding before filtering makes `where` see the saved values."""
     rounded = values.round(decimals) + 0.0  # the addition turns -0.0 into 0.0
     return [None if math.isnan(value) else value for value in rounded.tolist()]
 
 
 def _get_current_path(index: OutputIndex, path: str) -> str:
-    """Follow a video that has moved since the pairs were written. An original may be in another output folder."""
+    """Return a video's current path, in case it has moved. A path that the index does not know is returned as is."""
     match = index.match(path)
     return match.videos[0].path if match.videos and not match.is_foreign else path
 

@@ -132,7 +132,10 @@ class TypeChecker:
         self._edits: dict[tuple[int, int], str] = {}
 
     def rewrite(self) -> str:
-        """Return a condition in which `take > 5` works for `007`, `score = 'NA'` for nulls, and `ok = 'TRUE'` for 1.
+        """Return the condition, edited so that comparisons match the cells as the user wrote them.
+
+        For example, `take > 5` matches the text `007`, `score = 'NA'` matches a cell that was read as NULL, and `ok =
+        'TRUE'` matches a cell that was read as 1.
 
         Raises:
             SettingsError: A column with non-numeric text is used as a number.
@@ -161,7 +164,7 @@ class TypeChecker:
         return nodes
 
     def _check(self, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Check an expression, a list or a subquery, and return the values that it may have."""
+        """Check the types in an SQL expression, list or subquery, and return the operands that it can evaluate to."""
         if len(nodes) == 1:  # a single token may be a column that is named like a keyword, such as `match`
             return self._check_term(nodes)
         if nodes and nodes[0].word in ("select", "where", "partition", "order"):
@@ -179,7 +182,7 @@ class TypeChecker:
         return [value for part in parts for value in self._check(part)]
 
     def _check_operation(self, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Like `_check`, for an expression without logical operators. Splits it at its weakest operator."""
+        """Check an expression without `and`, `or` or `not`, by splitting it at the operator of lowest precedence."""
         if parts := _split(nodes, COMPARISONS | MEMBERSHIP_TESTS, is_comparison=True):
             left, *others = map(self._check, parts)
             for right in others:
@@ -197,7 +200,7 @@ class TypeChecker:
         return self._check_term(nodes) if nodes else []
 
     def _check_term(self, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Like `_check`, for an expression without operators: a bracket, a call, a literal or a column."""
+        """Check a parenthesis, a `case`, a call, a literal or a column, and return what it can evaluate to."""
         first, *rest = nodes
         if first.word == "(":
             return self._check(first.children)
@@ -254,7 +257,7 @@ class TypeChecker:
         return [A_NUMBER]
 
     def _compare(self, left: Sequence[_Operand], right: Sequence[_Operand]) -> None:
-        """Fit each side of a comparison to the other: text to a number, and a quoted literal to its column."""
+        """Make both sides of a comparison compatible: cast text to a number, or fit a quoted literal to its column."""
         for operand, other in [*product(left, right), *product(right, left)]:
             if other.kind == "number":
                 self._require_number([operand])
@@ -299,7 +302,10 @@ class TypeChecker:
 
 
 def _split(nodes: Sequence[_Node], operators: Collection[str], *, is_comparison: bool = False) -> list[list[_Node]]:
-    """Return the parts between the operators, or [] if there is none. Only a comparison splits `between x and y`."""
+    """Split tokens at the `operators`. Returns [] if no operator occurs.
+
+    The `and` of `between x and y` is not a logical operator, so it is a split point only with `is_comparison`.
+    """
     parts: list[list[_Node]] = [[]]
     is_in_between = False
     for node in nodes:

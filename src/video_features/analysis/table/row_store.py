@@ -29,7 +29,9 @@ SQLITE_INTEGER_LIMIT = 1 << 63
 
 
 class RowStore:
-    """Call `fill` once, then read the matching rows or their summary, then `close`.
+    """A table's rows in a temporary SQLite database, filtered by an SQL condition.
+
+    Call `fill` once, then read the matching rows or their summary, and finally call `close`.
 
     Args:
         where: The SQL condition. The constructor raises SettingsError if the condition is invalid. `fill` raises
@@ -45,7 +47,8 @@ class RowStore:
         # SQL ignores case, so only the first of `label` and `Label` can be a column.
         self._names = [name for name in self._header.types if name == self._find_column(name)]
         self._user_columns = {name for name, kind in columns.items() if kind is None}
-        self._spool = tempfile.TemporaryFile()  # noqa: SIM115  # keeps the types that SQLite lacks
+        # The rows are also pickled to this file, because SQLite would lose types such as bool and list.
+        self._spool = tempfile.TemporaryFile()  # noqa: SIM115
         self._database = sqlite3.connect("")  # a temporary file
         self._contents = {name: ColumnContent() for name in self._names}
         self._create_table()
@@ -69,7 +72,10 @@ class RowStore:
         self._database.execute(f"CREATE TABLE segments ({', '.join(fields)})")
 
     def fill(self, rows: Iterable[SegmentRow]) -> None:
-        """Spool the rows while noting the types of their cells, then load them into SQLite and apply the condition."""
+        """Store the rows and apply the condition.
+
+        The rows go to a temporary file first, because the column types for SQLite are known only after the last row.
+        """
         rows = iter(rows)
         try:
             while batch := list(islice(rows, BATCH_ROWS)):
@@ -153,7 +159,8 @@ class RowStore:
         rows = self._iter_spooled()
         position = 0  # the number of rows consumed
         for (number,) in self._database.execute("SELECT number FROM matches ORDER BY number"):
-            yield next(islice(rows, number - position - 1, None))
+            num_skipped = number - position - 1  # row numbers start at 1
+            yield next(islice(rows, num_skipped, None))
             position = number
 
     def _iter_spooled(self) -> Iterator[SegmentRow]:
@@ -206,7 +213,8 @@ def _interpolate(lower: float, upper: float, weight: float) -> float:
 def _choose_affinity(content: ColumnContent) -> str:
     """Return a column's SQLite type.
 
-    Numbers are REAL where possible: `width / height` is then no integer division, and '2' compares as a number.
+    Numeric columns are REAL where possible, so that `width / height` is not an integer division, and a quoted '2' is
+    compared as a number.
     """
     if content.first_text:
         return ""

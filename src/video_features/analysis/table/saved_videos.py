@@ -38,7 +38,7 @@ class LoadedVideo:
     def source(self) -> SourceMetadata:
         """The properties of the video track or, if only audio was read, of the audio track."""
         sources = (output.metadata.source for output in self.saved_video.outputs.values())
-        # Legacy outputs lack `transposed`.
+        # Prefer the most complete metadata. Audio outputs have no frame size, and legacy outputs have no `transposed`.
         return max(
             sources, key=lambda source: (bool(source.transposed), source.width is not None, source.fps is not None)
         )
@@ -54,7 +54,7 @@ class LoadedVideo:
 
 
 class SavedRun:
-    """The features that an index offers for a table. Raises OutputError if there are none with metadata.
+    """The saved features from which a table is built. Raises OutputError if no output has metadata.
 
     Attributes:
         by_label: The outputs of each feature and model, such as `clip ViT-B/32`.
@@ -82,7 +82,7 @@ class SavedRun:
         return [label for label, outputs in self.by_label.items() if outputs[0].matches(selector)]
 
     def narrow_labels(self, labels: list[str], selector: str | None) -> list[str]:
-        """Return the labels that match `selector`, or all of `labels` if it selects a different feature."""
+        """Return the model labels that match `selector`. If none matches, return all of `labels`."""
         selected = self.find_labels(selector)
         return [label for label in labels if label in selected] or labels
 
@@ -107,6 +107,7 @@ class SavedRun:
             )
 
     def warn_about_unfinished(self) -> None:
+        """Warn about videos that have no rows because their extraction failed or has not finished."""
         label = max(self.by_label, key=lambda label: len(self.by_label[label]))
         if len(self.by_label[label]) != len(self.index.videos):
             return

@@ -35,7 +35,9 @@ PathLike = str | os.PathLike[str]
 
 
 class OpenTable(NamedTuple):
-    """The matching rows, which are on disk, with the types of their columns and the guard of the inputs."""
+    """A table's matching rows (on disk), its column types, and a guard that keeps its input files from being
+    overwritten.
+    """
 
     rows: RowStore
     columns: dict[str, type | None]
@@ -63,8 +65,8 @@ def table(
 
         shots = table("run", per="shot", where="seconds > 2 and object_motion > 0.01")
 
-    Each row has its duration (`seconds`) and the `width`, `height`, `fps` and `source_seconds` of its video. As far as
-    they were extracted, it also has the measures of `quality`, the top `prediction` and its `probability`, the
+    Each row has its duration (`seconds`) and the `width`, `height`, `fps` and `source_seconds` of its video. Depending
+    on what was extracted, it also has the measures of `quality`, the top `prediction` and its `probability`, the
     `transcript`, `duplicate_group` and `is_duplicate`. Unknown values are None.
 
     Args:
@@ -80,7 +82,8 @@ def table(
         output: Path or URL of a file to save the rows in, in the format of its suffix.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
         video_root: The folder or URL that the paths in the file `segments` are relative to.
-        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
+        precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
+            default, this is detected from the files' durations.
         progress: Show a progress bar on a terminal.
 
     Returns:

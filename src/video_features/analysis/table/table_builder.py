@@ -39,7 +39,7 @@ from .saved_videos import LoadedVideo, SavedRun
 
 log = logging.getLogger(__name__)
 
-GIVEN_PREFIX = "given_"  # for a column of the user's table whose name is taken
+GIVEN_PREFIX = "given_"  # added to a user's column if a computed column has the same name
 
 
 class TableBuilder:
@@ -72,7 +72,7 @@ class TableBuilder:
         self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed}
 
     def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
-        """Return the feature whose time steps are the rows, if any."""
+        """Return the label of the feature that gives one row per time step, or None for rows per video or segment."""
         run = self._run
         if per == "shot":
             if SHOTS not in run.by_label:
@@ -113,7 +113,7 @@ class TableBuilder:
             yield similarity
 
     def explain_optional_columns(self) -> dict[str, str]:
-        """Return how to get each column that a table has only sometimes, or under another name."""
+        """Return hints by column name, for when `where` uses a column that this table does not have."""
         run = self._run
         duplicates = f"video-features duplicates {shell_quote(run.name)} --threshold COSINE"
         has_predictions = any(isinstance(group, PredictionColumns) for group in self._groups)
@@ -164,7 +164,10 @@ class TableBuilder:
                 yield SegmentRow(video.saved_video.path, round(start, 6), round(end, 6), cells)
 
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
-        """Add the columns to the user's rows. The rows keep their order, although each video is read only once."""
+        """Add the computed columns to the user's rows.
+
+        Rows are processed by video, but returned in their given order.
+        """
         rows = [_rename_columns(row, self._user_column_names) for row in segments]
         for saved, numbers in with_progress_bar(_assign_rows(self._run.index, rows).items(), "Videos", progress):
             annotated = self._annotate(LoadedVideo(saved), [rows[number] for number in numbers])

@@ -253,7 +253,9 @@ class Packer:
 
     def _read_schema(self, video: ShardVideo) -> TableSchema:
         """Return the schema of a video's file, without reading its rows."""
-        key = video.file, "" if video.is_packed else video.entry.id
+        # A shard never changes, whereas an unpacked file may be rewritten with a new ID.
+        version = "" if video.is_packed else video.entry.id
+        key = video.file, version
         if key not in self._schemas:
             with translate_read_errors(self._storage, video.file), self._open(video) as reader:
                 self._schemas[key] = TableSchema.from_arrays(video.entry, reader.read_video(video.entry.key, 0, 0))

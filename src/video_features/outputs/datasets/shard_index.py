@@ -107,7 +107,8 @@ class ShardEntry:
     def to_features(self, arrays: Mapping[str, npt.NDArray[Any]]) -> Features:
         """Build features from the result of `ShardReader.read_video`. Raises ValueError or KeyError on a mismatch."""
         keys = list(self.metadata.shapes)
-        values = {key: arrays[key if key in arrays else "values"] for key in keys}  # a single output may be "values"
+        # Some formats store a model's only array under the name "values".
+        values = {key: arrays[key if key in arrays else "values"] for key in keys}
         for key, shape in self.metadata.shapes.items():
             if len(values[key]) != shape[0]:
                 raise ValueError(f"{key} has shape {values[key].shape}, expected {shape}")

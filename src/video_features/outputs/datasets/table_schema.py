@@ -50,6 +50,7 @@ class TableSchema:
         """Return the schema of arrays that were read from a shard. The arrays may be empty."""
         columns = {}
         for key in entry.metadata.shapes:
+            # Tables store a model's only array in the column "values".
             array = arrays[key if key in arrays else "values"]
             step_shape = tuple(max(1, size) for size in array.shape[1:])  # Arrow has no lists of the fixed size 0
             columns[key] = Column(array.dtype, step_shape, f"{key}{SCALE_SUFFIX}" in arrays)

@@ -71,7 +71,10 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     feature_files = (name for group in groups for name in group.files)
     names = sorted({*feature_files, *_iter_lance_metadata_files(groups, root)} - {CARD_NAME})
     has_flow = any(
-        is_flow([0, *shape], group.provenance.settings) for group in groups for shape in group.shapes.values()
+        # `is_flow` expects a leading time axis, whose length does not matter.
+        is_flow([0, *shape], group.provenance.settings)
+        for group in groups
+        for shape in group.shapes.values()
     )
     check_hub_limits(root, names, pack_as="webdataset" if has_flow else "parquet", target=target)
     card = render_dataset_card(repo_id, groups, root)

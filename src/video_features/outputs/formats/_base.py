@@ -208,7 +208,8 @@ def find_format(on_extraction: str) -> Format | DatasetFormat:
     check_format(on_extraction)
     name = on_extraction.removeprefix(SAVE_PREFIX)
     module = _get_format_modules()[name]
-    if _get_builtin_formats().get(name, module) != module:
+    is_shadowing_builtin = _get_builtin_formats().get(name, module) != module
+    if is_shadowing_builtin:
         warn_shadowed_builtin("format", name, module)
     format = _import_format(module, name)
     if isinstance(format, BundleFormat) and format not in list_array_formats():

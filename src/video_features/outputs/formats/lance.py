@@ -77,6 +77,7 @@ def commit(files: Sequence[str]) -> None:
         if name not in fragment_ids:
             data_file = DataFile.create(dataset, name)
             num_rows = LanceFileReader(f"{folder}/{name}", STORAGE_OPTIONS).num_rows()
+            # Lance assigns the real fragment ID, in place of 0, during the commit.
             added.append(FragmentMetadata(0, [data_file], num_rows))
     removed = [fragment_id for name, fragment_id in fragment_ids.items() if name not in names]
     if added or removed:

@@ -63,6 +63,7 @@ def _build_header(arrays: Sequence[tuple[str, npt.NDArray[Any]]], header: dict[s
         header[name] = {"dtype": DTYPE_NAMES[array.dtype], "shape": list(array.shape), "data_offsets": [start, end]}
         start = end
     text = json.dumps(header, separators=(",", ":")).encode()
+    # Pad the header with spaces, so that the arrays start at an aligned offset.
     return text + b" " * (-len(text) % ALIGNMENT)
 
 

@@ -38,6 +38,7 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(_format_cell(name, is_name=True) for name in header.types)
     for row in rows:
+        # The first three items are the path and the times.
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
         times = (_format_seconds(seconds, row.fps) for seconds in (start, end))
         spellings = row.get_spellings()

@@ -194,6 +194,7 @@ def _recall_listing(folder: CachedFolder, version: int | None) -> tuple[list[Sav
 
 def _remember_listing(folder: CachedFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
     assert folder.catalog is not None
+    # A listing is cached only if all of its outputs have the same format.
     suffix, *other_suffixes = {output.format.suffix for output in outputs} or {""}
     subfolders = [posixpath.basename(subfolder.name) for subfolder in folder.list_subfolders()]
     listing = FolderListing(
@@ -268,6 +269,7 @@ def _find_at_default_path(folder: CachedFolder, video: str) -> list[SavedOutput]
     """Return a video's outputs if the folder is `FEATURE/` or `FEATURE/MODEL/` and has the video's sidecar."""
     subfolder, stem = posixpath.split(video)
     parent = CachedFolder(folder.storage, folder.path(subfolder).rstrip("/"))
+    # The feature is the name of this folder or of its parent.
     for name in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
         entry = read_sidecar(parent, name)
         if entry is None:

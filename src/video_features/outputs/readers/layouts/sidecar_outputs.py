@@ -180,6 +180,7 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
 
 def respell_like_arrays(folder: CachedFolder, entry: CatalogEntry) -> CatalogEntry:
     """Read `A_clip.json` as `a_clip.json` if its array is `a_clip.npy`, as on a case-insensitive file system."""
+    # The first array is enough to show how the stem is spelled.
     for key, format in product(entry.kind.arrays[:1], list_array_formats()):
         (ending,) = list_array_endings([key], entry.kind.provenance.feature, format)
         array = folder.files_by_folded_name.get(fold_name(entry.stem + ending))

@@ -577,6 +577,7 @@ def choose_outputs(
         for output in video.all_outputs:
             label = output.model_label
             previous = video.outputs.setdefault(label, output)
+            # There is nothing to choose for a model's first output, or for outputs without metadata.
             if previous is output or not video.sources:
                 continue
             chosen, other = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
