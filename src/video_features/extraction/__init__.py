@@ -42,7 +42,8 @@ __all__ = [
 ]
 
 
-def __getattr__(name: str) -> Any:  # these import PyTorch
+# The heads are imported lazily, because they import PyTorch.
+def __getattr__(name: str) -> Any:
     if name not in ("PointwiseHead", "WithHead"):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from .predictions import heads

@@ -20,7 +20,7 @@ class ColorNotice:
         self._has_warned = False
 
     def add(self, location: str, ignored_matrix: str) -> None:
-        """`ignored_matrix` is the video's tag, such as "bt709", or "" if the video is converted as it declares."""
+        """Warn if this is the first video with an `ignored_matrix`, which is a color tag such as "bt709"."""
         if self._has_warned or not ignored_matrix:
             return
         self._has_warned = True

@@ -70,14 +70,16 @@ from .stream import Stream, copy_with, flatten_streams
 
 log = logging.getLogger(__name__)
 
-USUAL_FPS = 25  # for a test input, if the settings keep each video's own rate
+# The frame rate of a generated test input, if the settings give no rate.
+USUAL_FPS = 25
 MAX_SETTINGS_CHARACTERS = 100  # in `repr`
 
 
 class SegmentProvider(Protocol):
     """The user's segments of each video."""
 
-    name: str  # stored in the metadata; changes with the content
+    # Identifies the segments in the saved metadata. It changes whenever the segments do.
+    name: str
 
     def get_segments(self, source: MediaSource) -> Sequence[Segment]:
         """Return the segments of a source. Raises MediaError if the source has none."""
@@ -85,7 +87,7 @@ class SegmentProvider(Protocol):
 
 @dataclass(frozen=True)
 class Loader:
-    """Lets an extractor travel to another process without its models.
+    """Lets an extractor be pickled without its models, which the receiving process then loads again.
 
     Attributes:
         restore: Recreates the extractor from its settings, and is pickled in its place.
@@ -98,7 +100,7 @@ class Loader:
 
 @dataclass(frozen=True)
 class _ModelState:
-    """What loading adds to an extractor. The models themselves are in the `vf_model_slot` of each stream.
+    """The state that an extractor has after `load_on`. The models are in the `vf_model_slot` of each stream.
 
     Attributes:
         placement: Where the models run. None until all of them are loaded.
@@ -147,7 +149,8 @@ class Extractor:
     # For audio models whose windows depend on the content. `audio` is then the longest window.
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", repr=False, compare=False)
-    # The settings as requested. In contrast, `settings` adds defaults, and names a checkpoint folder without its path.
+    # The settings as the user gave them. `settings` differs: it has the model's defaults filled in, and only the name
+    # of a checkpoint folder instead of its path.
     requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
     # What the setting `fast` changes, or would change.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
@@ -155,11 +158,12 @@ class Extractor:
     segmenter: Extractor | None = field(default=None, repr=False)
     # The segment table, if `segments` is a file.
     table: SegmentProvider | None = field(default=None, repr=False)
-    # The Python file that defines the model, as the user named it, if no package does.
+    # For a model from the user's Python file, the path of the file as the user wrote it.
     vf_model_file: str = field(default="", repr=False, compare=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
     vf_tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
-    # Set by `load`, unless the colors were chosen. A run has its own notice, which also covers its workers.
+    # Warns about ignored color tags. `load` sets it unless the user gave `colors`. In a run, `RunNotices` warns
+    # instead.
     vf_color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
@@ -195,7 +199,7 @@ class Extractor:
         return loader.restore.func, loader.restore.args
 
     def __copy__(self) -> Extractor:
-        """Share the loaded models, which a copy through `Loader.restore` would load again."""
+        """Return a shallow copy that shares the loaded models. The default, `__reduce_ex__`, would reload them."""
         extractor = object.__new__(type(self))
         vars(extractor).update(vars(self))
         return extractor
@@ -208,12 +212,13 @@ class Extractor:
             SettingsError: The streams do not support the settings.
         """
         extractor = copy_with(self, changes)
-        extractor._models = replace(self._models, loader=None)  # the loader would restore the original
+        # Drop the loader, because unpickling through it would recreate the extractor without these changes.
+        extractor._models = replace(self._models, loader=None)
         extractor.__check_settings()
         return extractor
 
     def with_loader(self, loader: Loader) -> Extractor:
-        """Return a copy that is pickled as `loader.restore`, and that `loader` loads on first use if necessary."""
+        """Return a copy that is pickled without its models. After unpickling, `loader` loads them on first use."""
         return copy_with(self, {"_models": replace(self._models, loader=loader)})
 
     @property
@@ -237,7 +242,7 @@ class Extractor:
             self.segmenter.vf_borrow_models(loaded.segmenter)
 
     def ensure_loaded(self) -> None:
-        """Load the models of an unpickled extractor, unless that has happened."""
+        """Load the models of an unpickled extractor, unless they are already loaded."""
         models = self._models
         if models.placement is None and models.loader is not None:
             models.loader.load(self)
@@ -255,8 +260,9 @@ class Extractor:
         """
         if not device.is_provisional or not self.all_streams():
             return self._load_models(device)
-        self.placement(device)  # report invalid settings before the comparison
-        use_all_cores()  # the comparison would otherwise fix the number of threads
+        self.placement(device)  # raises for invalid settings, before the slow comparison with the CPU
+        # The number of threads cannot change once the comparison has run a model, so set it first.
+        use_all_cores()
         fault = self._find_device_fault(device)
         if fault is None:
             try:
@@ -284,7 +290,7 @@ class Extractor:
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
             host = self.vf_get_host(stream)
-            host.stream = stream  # it may have been created for an earlier copy
+            host.stream = stream  # the host may still refer to an earlier copy of this stream
             if self.audio is not None and stream.over is None:
                 host.audio_seconds = self.audio.size / self.audio.rate
             host.load(placement, model_cache_key(self.settings))
@@ -410,7 +416,7 @@ class Extractor:
                 yield piece.with_name(name, self.name)
 
     def vf_find_need_for_length(self) -> Setting | str | None:
-        """Return the setting, or the name of the model, that needs the video's length and so rules out live sources."""
+        """Return the setting or model that needs the video's length in advance, or None if live sources work."""
         return find_setting_that_needs_length(self.settings, needs_middle=_needs_middle(self))
 
     def vf_iter_pieces(
@@ -442,7 +448,11 @@ class Extractor:
     def vf_create_pipeline(
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> Pipeline:
-        """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply that result."""
+        """Return the pipeline for one source.
+
+        `shots` has the shots or sentences that `segmenter` found, or is a `ShotFollower` that supplies shots as they
+        are detected.
+        """
         return self.create_pipeline(source, context.staging, context.batcher, shots)
 
     def create_pipeline(
@@ -471,7 +481,7 @@ class Extractor:
     ) -> Segmentation | None:
         """Return the segments to process independently, or None if `segments` is unset.
 
-        Raises MediaError if there are none, except for the sentences of a video without speech.
+        Raises MediaError if no segment lies in the source's time range. A video without speech may have no sentences.
         """
         if source.segment is not None:
             self.__warn_if_beyond_end(source, [source.segment])
@@ -493,12 +503,13 @@ class Extractor:
             segments = listed
         else:
             return None
-        within = clip_segments(segments, bounds)
-        if not within and texts is None:
+        clipped = clip_segments(segments, bounds)
+        if not clipped and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
         if getattr(self.settings, "extraction_total", None):
-            read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
-        return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, reduction, texts)
+            # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
+            read_frame_times(self._read_options)
+        return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
     def __warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
         sampler = self.sampler(source)
@@ -515,7 +526,7 @@ class Extractor:
         """Return the feature name, settings, weights and library versions that determine the embeddings.
 
         Args:
-            get_weights: Replaces `describe_weights`, which may download them.
+            get_weights: Called instead of `describe_weights`, for example to avoid downloading the weights.
         """
         weights = (get_weights or Extractor.describe_weights)(self)
         settings = self.__describe_settings(get_weights)
@@ -542,14 +553,15 @@ class Extractor:
             settings["segments"] = self.table.name
         if self.segmenter is not None:
             settings["segments"], reduction = get_segmentation_settings(self.settings)
-            if reduction is not None:  # one spelling for shots and sentences
+            # Pooling per sentence is also recorded as "shot", so that equivalent settings compare as equal.
+            if reduction is not None:
                 settings["per"] = "shot" if reduction == "mean" else "shot-middle"
             compared = self.segmenter.provenance(get_weights).get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         return settings
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
-        """Return the checkpoint of each stream, by key."""
+        """Return the metadata of each stream's checkpoint, by stream key. Missing checkpoints are downloaded."""
         local = {stream.key: self.vf_get_host(stream).local_weights for stream in self.all_streams()}
         if self.splitting is not None:
             local |= self.splitting.local_weights
@@ -605,7 +617,7 @@ class Extractor:
 
 
 def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
-    """Return `fps=1` and so on, for the settings other than the model that differ from their defaults."""
+    """Return a text such as `fps=1` for each setting that differs from its default, except for the model name."""
     chosen = []
     for setting in fields(settings):
         value = getattr(settings, setting.name)
@@ -671,7 +683,8 @@ def run_extractors(
     segmenters = {}  # by feature
     for extractor in extractors:
         extractor.ensure_loaded()
-        if extractor.segmenter is not None:  # it runs on the whole source, in the first pass
+        # The segmenter itself is not segmented: it runs on the whole source, in the first pass.
+        if extractor.segmenter is not None:
             segmenters[extractor.segmenter.feature] = copy_with(extractor.segmenter, {"segmenter": None})
     planner = PassPlanner(source, [*segmenters.values(), *extractors], create_pipeline)
     for extractor in extractors:
@@ -720,7 +733,8 @@ def model_cache_key(settings: FeatureSettings) -> str:
     values = {name: getattr(settings, name) for name in names}
     try:
         code = code_digest(type(settings).__module__)
-    except (AttributeError, KeyError, OSError):  # a notebook has no file. `Stream.configuration` covers its code
+    # A model defined in a notebook has no source file. Its code is hashed into `Stream.configuration` instead.
+    except (AttributeError, KeyError, OSError):
         code = code_digest(__name__)
     key = [values, code, get_library_versions()]
     return json.dumps(key, default=str, sort_keys=True)

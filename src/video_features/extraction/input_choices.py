@@ -18,7 +18,8 @@ from ..settings.shared import Group, get_shared, is_set, list_settings
 from .preprocessing.image_transform import ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams
 
-NOISE_SHAPE = (131, 173, 3)  # of a test frame: a size that no model keeps
+# The shape of a test frame. The size is unusual, so that every model that resizes has to resize it.
+NOISE_SHAPE = (131, 173, 3)
 
 
 def takes_clips(settings: FeatureSettings, streams: Sequence[Stream]) -> bool:
@@ -80,13 +81,13 @@ def _check_interpolation(feature: str, interpolation: str, transforms: Sequence[
 
 
 def _depends_on_filter(transform: ImageTransform) -> bool:
-    """Compare two filters on noise, since a subclass may resize in its own way."""
+    """Return whether `interpolation` affects the output. It is tested on noise, as a subclass may ignore it."""
     rgb = np.random.default_rng(0).integers(0, 256, NOISE_SHAPE, np.uint8)
     try:
-        first, second = (with_interpolation(transform, name)(rgb) for name in ("nearest", "bicubic"))
+        nearest, bicubic = (with_interpolation(transform, name)(rgb) for name in ("nearest", "bicubic"))
     except MediaError:  # the model needs another aspect ratio
         return bool(transform.resize)
-    return not np.array_equal(first, second)
+    return not np.array_equal(nearest, bicubic)
 
 
 def check_input_choices(
@@ -95,7 +96,8 @@ def check_input_choices(
     """Raise SettingsError for a choice of frames or time steps that has no meaning for this model."""
     choices = SamplingChoices.from_settings(settings)
     has_clips = has_frames and (has_audio or takes_clips(settings, streams))
-    if has_audio or _has_windows(streams):  # a plug-in of this kind may have `FrameSettings` too
+    # Audio and clip models cannot skip frames, but a plug-in may inherit these settings from `FrameSettings`.
+    if has_audio or _has_windows(streams):
         _check_no_frame_skipping(feature, settings)
     if choices.frame_step is not None and has_audio:
         _refuse("frame_step", feature, "its audio needs a fixed frame rate")

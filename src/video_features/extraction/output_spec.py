@@ -1,6 +1,6 @@
 """What is known about an extractor's outputs without running its model.
 
-Dry runs, recipes, `doctor` and the check of arrays without metadata get their answers from `Extractor.vf_output_spec`.
+`Extractor.vf_output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
 """
 
 from __future__ import annotations
@@ -26,12 +26,14 @@ from .stream import UNKNOWN_SHAPE, Stream, check_min_length, count_embeddings, l
 if TYPE_CHECKING:
     from .extractor import Extractor
 
-HEADER_TOLERANCE = 0.05  # headers and re-encoded videos may be off by a few frames
+# The allowed relative error of a frame rate or count. Headers and re-encoded videos may be off by a few frames.
+HEADER_TOLERANCE = 0.05
 REQUESTED_FPS_TOLERANCE = 1e-3
 
 # The durations of test clips:
 VIDEO_MODEL_SECONDS = 4
-SPLIT_AUDIO_SECONDS = 3  # Whisper retries a window of 4 s or more if the transcript leaves out supposed speech
+# Below 4 s, because Whisper transcribes longer audio again if its transcript seems to miss speech.
+SPLIT_AUDIO_SECONDS = 3
 ENCODER_DELAY_SECONDS = 0.1  # a margin that is added to a window of audio
 
 Shapes = dict[str, tuple[int, ...]]  # by output key
@@ -84,7 +86,10 @@ class OutputSpec(ABC):
 
     @abstractmethod
     def estimate_sampling(self, source: MediaSource, segmenting_outputs: Mapping[str, Features]) -> SamplingEstimate:
-        """Predict the input from the source's header. `segmenting_outputs` has saved shots and speech, by feature."""
+        """Estimate from the source's header how many frames or audio samples would be used.
+
+        `segmenting_outputs` has the video's saved `shots` and `speech` outputs, if there are any.
+        """
 
     @abstractmethod
     def predict_shapes(self, estimate: SamplingEstimate, first_frames: FirstFrames) -> Shapes:
@@ -92,7 +97,7 @@ class OutputSpec(ABC):
 
     @abstractmethod
     def count_crops(self, needed_keys: Sequence[str]) -> dict[str, int]:
-        """Return the number of crops of each output, by key. Needed keys that cannot be ruled out are included."""
+        """Return the number of crops of each output, by key. If the keys are unknown, `needed_keys` are assumed."""
 
     @abstractmethod
     def find_mismatch(self, stored: Features, open_source: SourceOpener) -> str | None:
@@ -155,7 +160,8 @@ class StreamOutputSpec(OutputSpec):
             read_size()  # fails if the box does not fit
         num_steps = self._count_steps(estimate)
         streams = [_fit_to_frames(stream, read_size) for stream in extractor.streams]
-        if any(stream.embedding_shape == UNKNOWN_SHAPE for stream in streams):  # only real inputs will show it
+        # The shape is unknown until the model has run on real inputs.
+        if any(stream.embedding_shape == UNKNOWN_SHAPE for stream in streams):
             return {}
         return {output.key: (num_steps, *_step_shape(output, read_size)) for output in list_outputs(streams)}
 

@@ -36,13 +36,15 @@ if TYPE_CHECKING:
     from .inference.model_host import ModelHost
     from .probing.probe import ModelProbe
 
-# Peak memory of one embedding relative to its preprocessed frames: the frames, their stacked copy, and the activations
-# of the first layers.
+# Computing an embedding takes about this many times the memory of its preprocessed frames. This covers the frames,
+# their stacked copy, and the activations of the first layers.
 WINDOW_MEMORY_FACTOR = 8
 LONG_WINDOW_FRAMES = 1024  # shorter windows fit in memory on any machine, unless the preprocessed frames are large
 PROBE_FRAME_SHAPE = (256, 256, 3)
-LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
-UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that a `ModelProbe` replaces
+# With more values per embedding than this, a long video's embeddings may not fit in memory.
+LARGE_EMBEDDING_SIZE = 1 << 14
+# A placeholder for `embedding_shape`, until a `ModelProbe` has run the model to find the shape.
+UNKNOWN_SHAPE = (-1,)
 
 # Fields of earlier releases. The removed fields, listed with their defaults, are now methods.
 RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
@@ -66,7 +68,7 @@ def normalize_embeddings(features: Array, preprocessed: tuple[int, ...]) -> Arra
 
 
 class Chain(Protocol):
-    """Computes one stream for one time range. See `StreamChain`, which does so with models."""
+    """Computes the embeddings of one stream for one time range. `StreamChain` is the usual implementation."""
 
     def push(self, items: Sequence[Any], /) -> Iterable[TimedEmbedding]: ...
     def end(self, items: Sequence[Any], /) -> Iterable[TimedEmbedding]: ...
@@ -93,7 +95,7 @@ class ModelSlot:
 
 
 class _Inferred(int):
-    """A true `is_normalized` that was not declared, so that a copy with another `postprocess` does not inherit it."""
+    """Marks an `is_normalized` that was inferred from `postprocess`, and must be inferred again if that changes."""
 
 
 class StreamFields(TypedDict, total=False):
@@ -132,7 +134,7 @@ class StreamFields(TypedDict, total=False):
 class Stream:
     """One output of a feature: a model applied to windows of items.
 
-    An item is a frame, an audio excerpt, or an embedding of another stream (`over`):
+    An item is a frame, a short piece of audio (an excerpt), or an embedding of another stream (`over`):
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
@@ -258,7 +260,8 @@ class Stream:
     def make_empty_values(self) -> Array:
         """Return the array of a video without time steps, (0, *output_shape)."""
         shape = () if callable(self.output_shape) else self.output_shape
-        if self.embedding_shape == UNKNOWN_SHAPE:  # the probe is deferred, and has had no input
+        # The shape would come from the model's first real input, and there has been no input.
+        if self.embedding_shape == UNKNOWN_SHAPE:
             shape = (0,)
         return np.zeros((0, *shape), self.dtype)
 
@@ -268,7 +271,7 @@ class Stream:
 
     @property
     def frames_per_embedding(self) -> int:
-        """The number of frames or excerpts behind one embedding, repeats included."""
+        """The number of frames or audio windows that one embedding is computed from, including padding."""
         frames = 1
         for stream in reversed(self.chain()):
             frames = (frames - 1) * stream.window.step + stream.window.size
@@ -287,11 +290,14 @@ class Stream:
         return 0
 
     def get_usual_length(self) -> int | None:
-        """Return the usual length of the inputs' last axis, if it varies. See `ModelSpec`."""
+        """For inputs whose last axis varies in length, return the most common length. See `ModelSpec`."""
         return None
 
     def generate_embeddings(self, session: Session, batch: Sequence[Any]) -> Sequence[TimedEmbedding]:
-        """Replace the forward pass and `postprocess`: return one result per (preprocessed audio, `AdaptiveExcerpt`)."""
+        """Override this in an autoregressive model, to replace the forward pass and `postprocess`.
+
+        `batch` has pairs of preprocessed audio and its `AdaptiveExcerpt`. Return one result per pair.
+        """
         raise NotImplementedError
 
     def compute_test_outputs(self, session: Session, item: Array) -> list[Array]:
@@ -304,7 +310,7 @@ class Stream:
         return type(self).generate_embeddings is not Stream.generate_embeddings
 
     def create_chain(self, sampler: Any) -> Chain | None:
-        """Return a `Chain` that computes a time range without a model, or None to run the models of `chain`."""
+        """Override this to compute embeddings without a model. The default, None, runs the stream's models."""
         return None
 
     def get_max_batch_size(self, window_bytes: int) -> int:
@@ -319,7 +325,8 @@ class Stream:
         """Raise SettingsError if the preprocessed frames of one embedding exceed the memory limit."""
         needed = int(frames * frame_bytes * self._memory_factor)
         limit = get_memory_budget().limit
-        if frames > 2 and needed > limit:  # no setting could shrink a pair of frames, as for flow
+        # One or two frames, as for optical flow, are always allowed, because no setting could reduce their number.
+        if frames > 2 and needed > limit:
             usage = (
                 f"one embedding of {self.key} takes {frames} frames of {format_gigabytes(frame_bytes)} "
                 f"and about {self._memory_factor:.2g} times their memory, {format_gigabytes(needed)}"
@@ -334,7 +341,10 @@ class Stream:
             )
 
     def check_memory_before_reading(self) -> None:
-        """Run `check_memory` for long windows on a small gray frame, as most models have a fixed input size."""
+        """Fail before decoding if a very long window cannot fit in memory.
+
+        The memory is estimated from a small gray frame, since most models resize all frames to a fixed size.
+        """
         if self.frames_per_embedding <= LONG_WINDOW_FRAMES:
             return
         try:
@@ -349,7 +359,7 @@ class Stream:
         return Window(self.frames_per_embedding, step, self.window.tail).cycled(frames)
 
     def count_embeddings(self, items: int) -> int:
-        """Return the number of embeddings for this many frames or excerpts; with `join`, a lower bound."""
+        """Return the number of embeddings for this many frames or audio windows. With `join`, it is a lower bound."""
         if self.join is not None:
             return min(items, 1)
         cycled = self.cycled(items)
@@ -363,7 +373,7 @@ class Stream:
         return items
 
     def required_items(self, *, padded: bool = False) -> int:
-        """Return the minimum number of frames or excerpts for one embedding, optionally assuming a padded tail."""
+        """Return how many frames or audio windows one embedding needs. `padded` assumes that `tail` is "pad"."""
         required = 1
         for stream in reversed(self.chain()):
             is_padded = stream.window.tail != "drop" or (padded and stream is self)
@@ -403,7 +413,8 @@ def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
     for key, shape in stream.vf_parts.items():
         stop = start + math.prod(shape)
         part = values[..., start:stop].reshape((*values.shape[:-1], *shape))
-        arrays[key] = to_unit_length(part) if is_unit_length(stream, key) else part.copy()  # a view keeps all parts
+        # Copy the part, because a view would keep the memory of all parts alive.
+        arrays[key] = to_unit_length(part) if is_unit_length(stream, key) else part.copy()
         start = stop
     return arrays
 
@@ -444,7 +455,8 @@ def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int
     size = stream.frames_per_embedding
     step = math.prod(link.window.step for link in stream.chain())
     last_start = (count - size) // step * step
-    return max(0, count - last_start - max(size, step))  # a gap between clips is intended
+    # If step > size, the frames in the gap after the last clip are skipped on purpose, and do not count.
+    return max(0, count - last_start - max(size, step))
 
 
 def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> list[Hint]:
@@ -452,7 +464,8 @@ def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> lis
     if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate
         return []
     total = max(stream.required_items() for stream in streams)
-    setting = Setting(f"{name}.extraction_total", total)  # without the name, a per-frame model of the run would get it
+    # The feature prefix keeps the setting from going to a per-frame model in the same run.
+    setting = Setting(f"{name}.extraction_total", total)
     return [Hint("{}, in place of a frame rate, gives one clip", setting)]
 
 

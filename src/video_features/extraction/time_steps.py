@@ -56,7 +56,7 @@ class TimeSteps:
         """Return the time range of each step of a window, omitting steps that are all padding.
 
         Args:
-            items: The frames of the window, or one audio excerpt.
+            items: The time ranges of the window's frames, or the single time range of its audio.
             padding: How many of the frames are repeats of the last one.
             count: The number of steps in the model's output.
         """

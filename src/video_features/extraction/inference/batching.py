@@ -35,7 +35,8 @@ from .model_host import ModelHost
 InputItem = Frame | AudioExcerpt | TimedEmbedding
 Forward = Callable[[Sequence[Any], int], tuple[Array, Array | None]]  # see `ModelRunner.__call__`
 
-# Peak until a frame is preprocessed: 1.5 to 3 bytes as decoded, 3 in RGB, and up to 12 as floats or 4 in PIL.
+# The peak memory per pixel while a frame is preprocessed: 1.5 to 3 bytes for the decoded frame, 3 for its RGB copy, and
+# up to 12 for floats or 4 for a PIL image.
 BYTES_PER_PIXEL = 16
 
 
@@ -48,7 +49,8 @@ class PreprocessingChunk:
     def __init__(self, stream: Stream, items: Sequence[InputItem], host: ModelHost | None = None) -> None:
         self._stream = stream
         self._host = host
-        self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk
+        # Reserves memory for the results, until the chunk is garbage collected.
+        self._reservations: list[MemoryReservation] = []
         reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
         self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
         self._encoded: dict[int, tuple[Future[list[Any]], int]] = {}  # {position: (encodings, index into them)}
@@ -143,8 +145,10 @@ class PendingWindow:
 
     items: Sequence[ItemRef]
     padding: int  # how many of the last items only fill the window
-    first_chunk: Future[Sequence[Any]]  # identifies the video, and has the shape that all its items must have
-    allows_any_shape: bool = False  # the audio of time steps differs in length
+    # The video's first preprocessed chunk. It tells videos apart, and all later items must have the shape of its items.
+    first_chunk: Future[Sequence[Any]]
+    # Set for audio that is cut into time steps, because these pieces may differ in length.
+    allows_any_shape: bool = False
 
     def check_shape(self, model: str) -> tuple[int, ...]:
         """Wait for preprocessing and return the items' shape. Raises MediaError if it changes within the video."""
@@ -185,7 +189,7 @@ class Batch:
         self._size = size
 
     def submit(self) -> None:
-        """Start the batch. It waits only for its own chunks, which were submitted earlier."""
+        """Run the batch in the background. It waits only for preprocessing tasks that are already submitted."""
         if self._stream.encodes:
             positions: dict[PreprocessingChunk, dict[int, None]] = {}  # ordered sets
             for window in self._list_uncanceled():
@@ -227,7 +231,7 @@ class Batch:
 
 
 class WindowCounter:
-    """Counts how many of the windows that one feature has submitted for one video are computed."""
+    """Tracks, for one feature of one video, what fraction of the submitted model inputs has been computed."""
 
     def __init__(self) -> None:
         self._num_submitted = 0
@@ -249,7 +253,7 @@ class WindowCounter:
 
 
 class Batcher:
-    """Holds each stream's incomplete batch. With `across_videos`, it is filled up with windows of the next video."""
+    """Groups each stream's windows into batches. With `across_videos`, a batch may mix several videos."""
 
     def __init__(self, *, across_videos: bool = False) -> None:
         self.across_videos = across_videos
@@ -262,7 +266,7 @@ class Batcher:
     def add(
         self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow]
     ) -> list[tuple[Batch, int]]:
-        """Return each window's batch and its index there. A batch starts as soon as it has `size` windows."""
+        """Add windows to batches, and return (batch, index in the batch) for each. Full batches start at once."""
         slots = []
         for window in windows:
             if id(stream) not in self._open:
@@ -271,7 +275,8 @@ class Batcher:
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)
             model.forecast.add_window(stream.crops)
-            if len(batch.windows) >= size:  # greater if the size was reduced to fit in memory
+            # The batch may exceed `size` if the batch size was just reduced to fit in memory.
+            if len(batch.windows) >= size:
                 self.flush(stream)
         return slots
 

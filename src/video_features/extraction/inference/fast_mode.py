@@ -1,7 +1,8 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
-A model family declares what is harmless, as `fast_settings` and `tolerates_bf16`: see `models/shots` and
-`models/hf_image.py`. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the precision.
+A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
+examples, see `models/shots` and `models/hf_image.py`. `ModelFamily.build` applies `fast_settings`, and
+`Extractor.placement` applies the precision.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class FastChoices:
         return text
 
     def find_replaced_defaults(self, settings: FeatureSettings, recorded: Mapping[str, Any]) -> dict[str, Any]:
-        """Return what the metadata would have without `fast`, for each of the `recorded` settings that it changed."""
+        """For each setting in `recorded` that `fast` has changed, return the value that is recorded without `fast`."""
         defaults = {}
         for name, value in self.values.items():
             if recorded.get(name) == value:

@@ -32,14 +32,15 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
-# Small frames decode so fast that they need larger chunks. The preprocessed frames stay on the GPU, so they must be
-# small too.
+# Small frames decode so fast that the GPU needs larger chunks to keep up. A larger chunk is used only if the
+# preprocessed frames are small too, because they stay in GPU memory.
 SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
 # OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
 FIRST_RUN_FRAMES = 128
-FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
-USUAL_FRAME_VALUES = 3 * 256 * 256  # in a batch on a GPU, a larger frame counts as several
+FIRST_RUN_WINDOWS = 32  # for models that take clips or audio
+# The number of values in a typical preprocessed frame. Larger frames get a smaller default batch size on a GPU.
+USUAL_FRAME_VALUES = 3 * 256 * 256
 MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
 
 
@@ -52,19 +53,21 @@ class WeightsInMemory(Weights):
 
 
 class ModelHost:
-    """Obtains the weights of a stream, and loads its model. Error messages suggest `fetch_command`."""
+    """Downloads a stream's weights and loads its model. If a download fails, the error suggests `fetch_command`."""
 
     runner: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
     load_options = LoadOptions()
     chunk_size = 4  # items per preprocessing task; larger chunks gain little, and hold more full-size frames
-    audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
+    # For an audio model, the duration of one input.
+    audio_seconds = 0.0
     _borrowed_placement: Placement | None = None
 
     def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
         self.stream = stream
         self.fetch_command = fetch_command
-        self._item_values: int | None = None  # per crop, in the latest item that `choose_batch_size` was given
+        # The number of values per crop in the last preprocessed item that `choose_batch_size` was given.
+        self._item_values: int | None = None
         self._logged_batch_size: int | None = None
 
     @cached_property
@@ -95,7 +98,7 @@ class ModelHost:
         stream.vf_model_slot.host = borrowed
 
     def describe_model(self, cache_key: str) -> ModelSpec:
-        """Describe the model without building it. `cache_key` and the weights identify it among converted models."""
+        """Describe the model without building it. `cache_key` becomes part of its key in the OpenVINO cache."""
         stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
@@ -108,8 +111,9 @@ class ModelHost:
         return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
 
     def _count_first_run_inputs(self, *, passes_are_long: bool) -> int:
-        """Return how many inputs make a conversion pay off, or 0 if a run must not switch runtimes midway."""
-        if self.stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
+        """Return after how many inputs converting to OpenVINO pays off, or 0 if the runtime must not change mid-run."""
+        # Pending windows hold PyTorch's outputs of the model's `encode`, which OpenVINO could not use.
+        if self.stream.encodes:
             return 0
         if self._needs_plain_pytorch:  # the model is never converted
             return 0
@@ -122,6 +126,7 @@ class ModelHost:
 
     def load(self, placement: Placement, cache_key: str) -> None:
         """Load the model. See `describe_model` for `cache_key`."""
+        # A model that was borrowed through `lend` is already loaded.
         if placement == self._borrowed_placement:
             return
         stream = self.stream
@@ -193,7 +198,10 @@ class ModelHost:
         return size
 
     def _choose_default_batch_size(self, stream: Stream) -> int:
-        """Divide the device's frames per batch by the size of one input, in frames. A second of audio is a frame."""
+        """Return the device's target number of frames per batch, divided by the frames in one model input.
+
+        One second of audio counts as one frame. On a GPU, a large frame counts as several.
+        """
         frames_per_item = max(1.0, self.audio_seconds)
         if self.runner.device.type == "cpu":
             is_batched = self.runner.precision == "bf16" and not stream.is_frame_sized
@@ -211,7 +219,8 @@ class ModelHost:
             model = self.stream.build_model(weights.path)
         if isinstance(self.stream.weights, WeightsInMemory):
             return model
-        if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
+        # The outputs will record `weights.sha256`, so check that the file that was just loaded still has this digest.
+        if verify_weights(weights.path, weights.record) != weights.sha256:
             raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
         return model
 

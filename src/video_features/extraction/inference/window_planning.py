@@ -18,12 +18,13 @@ class WindowPlanner:
 
     Items in the gaps between windows (step > size) are dropped by `select_needed`, and get no index.
 
-    `next_window` is the window of the next model in a chain, which consumes these windows' outputs. Windows are then
-    held back until they complete a window of the next model. Windows in the next model's gaps are never computed.
+    If another model consumes this model's outputs, as I3D consumes optical flow, `next_window` is that model's window.
+    A window is then returned only once it is certain that the next model needs its output.
     """
 
     def __init__(self, window: Window, next_window: Window | None = None) -> None:
         self._requested = window
+        # The items in gaps get no index, so in terms of indices the step is at most the size.
         self._window = replace(window, step=min(window.step, window.size))
         self._next_window = next_window
         self._num_windows = 0
@@ -38,7 +39,7 @@ class WindowPlanner:
         return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
 
     def add(self, count: int) -> list[range]:
-        """Count more items, and return the windows to compute now."""
+        """Register `count` new items, and return the windows that can now be computed."""
         self.num_items += count
         complete: list[range] = []
         for start in range(self._next_start, self.num_items - self._window.size + 1, self._window.step):
@@ -76,7 +77,8 @@ class _Clip(NamedTuple):
 class ClipPlanner:
     """Like `WindowPlanner`, for the clips that a sampler has chosen for its time steps.
 
-    An earlier model of a chain slides its window over each clip, and computes each distinct window once:
+    If one model feeds another, as optical flow feeds I3D, the first model slides its window over each clip. A window
+    that several clips share is computed only once:
 
         clips of frames    0 2 4        2 4 6        3 5 7
         flow's windows     0,2  2,4     4,6          3,5  5,7
@@ -126,6 +128,7 @@ def _slide(window: Window, clips: Iterator[_Clip]) -> Iterator[tuple[list[_Clip]
     outputs: dict[tuple[int, ...], int] = {}  # {the items of a window: the index of its output}
     count = 0
     for items, oldest_needed in clips:
+        # Forget the windows that no later clip can contain.
         outputs = {key: index for key, index in outputs.items() if min(key) >= oldest_needed}
         new_windows = []
         indices = []

@@ -26,7 +26,7 @@ class PipelineContext:
     Attributes:
         staging: Holds large outputs until they are saved.
         batcher: Collects model inputs into batches, which may span several videos.
-        cells: The other cells of the video's row in the input table.
+        cells: If the videos come from a table, the values of the extra columns in this video's row.
         compute_thread: Computes one video while the next video is read. Without it, reading and computing alternate.
     """
 
@@ -59,7 +59,7 @@ class Pipeline(ABC):
     @property
     @abstractmethod
     def computed_share(self) -> float:
-        """The fraction of the input read so far that no longer waits for a model."""
+        """The fraction of the input read so far that the model has finished computing."""
 
     @property
     def dropped_share(self) -> float:

@@ -21,7 +21,7 @@ WaitCallback = Callable[[int | None], object]  # gets the index of the awaited v
 
 
 class ComputeThread:
-    """Runs one `compute` at a time.
+    """A dedicated thread that runs a `VideoModel`'s `compute` calls, one at a time.
 
     The inference threads cannot do this, because they must stay free for the built-in models that `compute` may call.
     """
@@ -43,7 +43,7 @@ class ComputeThread:
         return self._latest is not None and not self._latest.done()
 
     def submit(self, compute: Callable[[], Result]) -> Future[Result]:
-        """Wait for the previous call first, so that no more than two inputs are in memory."""
+        """Wait for the previous call, and then start `compute`. At most two videos' inputs are thus in memory."""
         self.wait()
         self._latest = self._executor.submit(compute)
         self._computing_index = self._reading_index

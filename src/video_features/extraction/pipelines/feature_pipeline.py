@@ -51,7 +51,8 @@ from .base import Pipeline, PositionCallback
 from .result_builder import ResultBuilder
 
 REPORT_EVERY_SECONDS = 0.1
-RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
+# How often unused heap memory is returned to the system. Doing so takes milliseconds.
+RELEASE_EVERY_SECONDS = 10.0
 HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header declares
 MAX_REPORTED_EMBEDDINGS = 5
 
@@ -109,7 +110,8 @@ class FeaturePipeline(Pipeline):
             if segmentation is None
             else MultiSegmentProcessor(streams, segmentation, inference)
         )
-        self._poolers: dict[str, SegmentPooler] = {}  # for per=video; each segment has its own poolers
+        # Used only to pool the whole video (per=video). With segments, `MultiSegmentProcessor` does the pooling.
+        self._poolers: dict[str, SegmentPooler] = {}
         self._declared_end = Fraction(0)  # the end of the pooled range, according to the header
         _, reduction = get_segmentation_settings(settings)
         if reduction and segmentation is None:
@@ -192,7 +194,7 @@ class FeaturePipeline(Pipeline):
     def take_finished(self, *, keep: int = 0) -> Iterator[Features]:
         """Yield and remove the time steps that all streams have finished. Raises the pipeline's error.
 
-        The last `keep` time steps stay in the pipeline. The outputs must be staged in memory.
+        The last `keep` time steps stay in the pipeline. This works only if the outputs are buffered in memory.
         """
         count = self.num_steps - keep
         if count > 0 and all(check.has_passed for check in self._checks.values()):
@@ -214,6 +216,7 @@ class FeaturePipeline(Pipeline):
 
     def iter_remaining(self) -> Iterator[Features]:
         """Wait for the remaining time steps and yield them. After `take_finished`, call this instead of `finish`."""
+        # Hold back one time step until the end, so that there is a last piece to carry the final warnings.
         yield from self.take_finished(keep=1)
         yield from self._take_each(self._processor.drain(), keep=1)
         self._store_pooled()
@@ -297,7 +300,7 @@ class FeaturePipeline(Pipeline):
                 self._store(key, embedding)
 
     def _fit_shapes(self, key: str, embedding: TimedEmbedding) -> None:
-        """Set a probed stream's shapes for this video, since they may depend on the aspect ratio.
+        """Take the output shapes from a video's first embedding, if they can depend on the video's aspect ratio.
 
         Raises MediaError if the embedding does not have the expected shape.
         """
@@ -322,13 +325,15 @@ class FeaturePipeline(Pipeline):
         stream = self._streams_by_key[key]
         arrays = split_outputs(stream, embedding.value)
         checked = embedding
-        if stream.vf_integer_dtypes:  # integer outputs need not fit the dtype of the floats
+        # Check only the float outputs for overflow. Integer outputs are stored in their own dtype.
+        if stream.vf_integer_dtypes:
             floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
             checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
         if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
-        self._spans[key].append(replace(embedding.span, scores=None))  # scores may be far larger than the embedding
+        # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
+        self._spans[key].append(replace(embedding.span, scores=None))
 
     def _create_buffers(self, stream: Stream) -> None:
         for output in list_outputs([stream]):
@@ -348,14 +353,15 @@ class FeaturePipeline(Pipeline):
                 self._store(key, pooled)
 
     def _limit_to_range(self, end: Fraction | None) -> Fraction:
-        """Return the earlier of `end` and the end of the time range, or its start if neither is known."""
+        """Return the earlier of `end` and the time range's end. If both are unknown, return the range's start."""
         segment = self.sampler.segment
         return min((seconds for seconds in (end, segment.end) if seconds), default=segment.start)
 
     def _describe_source(self) -> None:
         """Record what the result needs from the source, which must still be open."""
         self._fps = self.sampler.fps  # may read the source
-        tracks = self.sampler.tracks or [self.sampler.track]  # silence is not decoded
+        # `tracks` is empty if generated silence stands in for missing audio.
+        tracks = self.sampler.tracks or [self.sampler.track]
         self._builder.describe_source(tracks, decoded_end=self._last_end or Fraction(0))
 
     def _build_features(self, count: int | None = None) -> Features:
@@ -363,7 +369,8 @@ class FeaturePipeline(Pipeline):
         values = {}
         predictions = {}
         for stream in self._streams_by_key.values():
-            self._create_buffers(stream)  # a deferred probe may have had no input
+            # The buffers do not exist yet if the stream was waiting for a first embedding that never came.
+            self._create_buffers(stream)
             outputs = list_outputs([stream])
             for output in outputs:
                 values[output.key] = self._finish_values(output, count or len(self._spans[stream.key]))
@@ -433,7 +440,7 @@ class FeaturePipeline(Pipeline):
 
 
 class FiniteCheck:
-    """Fails a video whose embeddings or predictions are not finite in the stored dtype, as 70,000 is in float16."""
+    """Fails a video whose embeddings or predictions contain NaN or infinity, or overflow the stored dtype."""
 
     def __init__(self, stream: Stream, settings: Mapping[str, Any]) -> None:
         self._stream = stream
@@ -442,7 +449,10 @@ class FiniteCheck:
         self._is_overflow = True  # all bad values so far were finite before the cast
 
     def is_finite(self, index: int, embedding: TimedEmbedding) -> bool:
-        """Check one embedding and its predictions. Raises MediaError at the `MAX_REPORTED_EMBEDDINGS`th bad one."""
+        """Return whether an embedding and its predictions are finite.
+
+        Raises MediaError once `MAX_REPORTED_EMBEDDINGS` embeddings have failed the check.
+        """
         value = embedding.value
         peak = max(float(value.max()), -float(value.min())) if value.size else 0.0  # propagates NaN without a copy
         scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
@@ -464,7 +474,8 @@ class FiniteCheck:
     def finish(self) -> None:
         """Raise MediaError if any embedding was not finite."""
         if self._bad:
-            raise self._error() from FloatingPointError()  # the device may be at fault
+            # The FloatingPointError marks this as a failure that the device, and not the video, may have caused.
+            raise self._error() from FloatingPointError()
 
     def _error(self, more: str = "") -> MediaError:
         steps = ", ".join(str(index) for index, _ in self._bad)
@@ -526,7 +537,7 @@ def iter_feeding(
     on_progress: PositionCallback = lambda _: None,
     read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
 ) -> Generator[None, None, None]:
-    """Like `feed_pipelines`, but pause after each sample. The source's samples pass through `read`."""
+    """Like `feed_pipelines`, but yield after each sample. `read` can wrap the sample iterator to read ahead."""
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
     consumers = _group_by_track(active)
     samplers = [pipeline.sampler for pipeline in active]

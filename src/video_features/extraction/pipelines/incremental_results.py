@@ -1,7 +1,7 @@
 """Yields the time steps of a pipeline while its source is still being read.
 
-A live source is read in a thread. While frames are waiting, they are batched as in a file. When no frame is waiting,
-the incomplete batch runs, so that no result waits for the producer:
+A live source, such as a generator or a pipe, is read in a thread. While frames are waiting, they fill whole batches.
+When no frame is waiting, the incomplete batch runs at once, so that results are not delayed by a slow source:
 
     frames arrive    0 1 2 3 4 5 . . . . 6 . . . . 7
     batches of 4     [0 1 2 3] [4 5]     [6]       [7]
@@ -23,7 +23,8 @@ from ...settings.shared import get_shared, is_set
 from .feature_pipeline import FeaturePipeline, iter_feeding
 
 READ_AHEAD_SAMPLES = 8
-PATIENCE_SECONDS = 0.002  # a producer that takes longer for its next frame is not waited for
+# If the next frame does not arrive within this time, the incomplete batch runs.
+PATIENCE_SECONDS = 0.002
 
 
 def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: bool) -> Setting | None:
@@ -32,7 +33,9 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
     segments = get_shared(settings, "segments")
     if segments in SEGMENTING_FEATURES:
         names.append("segments")
-    if is_set(settings, "per") and (segments is None or needs_middle):  # the source may end within a segment
+    # Pooling the whole video needs its end. So does finding a segment's middle, since the source may end in the
+    # segment.
+    if is_set(settings, "per") and (segments is None or needs_middle):
         names.append("per")
     if getattr(settings, "channels", None) == "loudest":
         names.append("channels")
@@ -57,7 +60,8 @@ def iter_pieces(
         stack.callback(pipeline.cancel)
         feeding = iter_feeding(source, [pipeline], read=read_while_needed if is_live else iter)
         for _ in stack.enter_context(closing(feeding)):
-            yield from pipeline.take_finished(keep=0 if is_live else 1)  # the last piece gets the final warnings
+            # For a file, hold back one time step, so that there is a last piece to carry the final warnings.
+            yield from pipeline.take_finished(keep=0 if is_live else 1)
             if is_live and not reader.has_next(PATIENCE_SECONDS):
                 yield from pipeline.catch_up()
         yield from pipeline.iter_remaining()

@@ -25,7 +25,8 @@ from .feature_pipeline import FeaturePipeline, feed_pipelines
 if TYPE_CHECKING:
     from ..extractor import Extractor
 
-FIRST_PASS = ""  # the key of any other pass is the feature that supplies its segments
+# The key of the first pass. Later passes are keyed by the feature that supplies their segments, such as "shots".
+FIRST_PASS = ""
 
 PipelineFactory = Callable[["Extractor", Features | ShotFollower | None], Pipeline | None]
 
@@ -95,11 +96,11 @@ class PassPlanner:
             self._fuse_with_shot_detection()
 
     def read_first_pass(self) -> None:
-        """Raises MediaError if the source cannot be read."""
+        """Run the first decoding pass. Raises MediaError if the source cannot be read."""
         self._read(FIRST_PASS, self._first_pipelines)
 
     def iter_segmented_groups(self) -> Iterator[SegmentedGroup]:
-        """Yield the group that needs shots first, because `speech` itself may be segmented by shots."""
+        """Yield the extractors grouped by segmenter. Shots come first, as `speech` may be segmented by shots."""
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature in self._groups:
                 extractors = self._groups[feature]
@@ -128,7 +129,10 @@ class PassPlanner:
         return pipelines
 
     def _fuse_with_shot_detection(self) -> None:
-        """Move the extractors that can follow the shot detector into the first pass. Drop the shots pass if all can."""
+        """Move extractors into the first pass if they can process shots while the shots are being detected.
+
+        If no extractor is left for the separate shots pass, that pass is dropped.
+        """
         waiting = []
         for extractor in self._groups[SHOTS]:
             if not extractor.can_follow(self._follower, self._source):
@@ -144,7 +148,7 @@ class PassPlanner:
             del self.passes[SHOTS]
 
     def _read(self, key: str, pipelines: Sequence[Pipeline]) -> None:
-        """Decode the source once for all pipelines that can share a decoder, and then let each other pipeline read."""
+        """Decode the source once for all `FeaturePipeline`s. Any other pipeline then decodes the source itself."""
         on_progress = partial(self._on_progress, key)
         sharing = [pipeline for pipeline in pipelines if isinstance(pipeline, FeaturePipeline)]
         if sharing:

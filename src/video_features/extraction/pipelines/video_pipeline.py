@@ -91,12 +91,15 @@ class VideoPipeline(Pipeline):
             return error
 
     def cancel(self) -> None:
-        """A running `compute` cannot be stopped. Drop its result or its error."""
+        """Discard the results and any error. A `compute` call that is already running cannot be stopped."""
         self._results = []
         self._error = None
 
     def _read_segment(self, segment: Segment, on_progress: PositionCallback) -> None:
-        """Read one segment, and start computing it. If `read` returns lazy inputs, compute before the reader closes."""
+        """Call the model's `read` on one segment, and start its `compute`.
+
+        If `read` returns lazy inputs, such as a generator, `compute` runs at once, while the video is still open.
+        """
         on_sample = partial(self._note_sample, on_progress)
         with self._extractor.create_reader(self._source, segment, self._columns, on_sample) as video:
             start = video.start_seconds
@@ -108,12 +111,14 @@ class VideoPipeline(Pipeline):
             if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(parts):
                 self._results.append(self._compute_now(compute))
             else:
-                video.close()  # if `compute` still uses the video, it must fail every time, and not by chance
+                # Close the video first, so that a `compute` that wrongly uses it fails every time, regardless of
+                # timing.
+                video.close()
                 self._results.append(self._thread.submit(partial(self._compute_or_return_error, compute)))
         on_progress(end)
 
     def _read_inputs(self, video: VideoReader) -> Any:
-        """Call `read`. If the GPU runs out of memory during the previous `compute`, wait and call `read` again."""
+        """Call the model's `read`. If it runs out of memory while a `compute` is running, retry after that call."""
         read = partial(self._extractor.call_read, video, self._source.location)
         if self._thread is None or not self._thread.is_busy:
             return read()
@@ -135,14 +140,14 @@ class VideoPipeline(Pipeline):
         return result
 
     def _compute_or_return_error(self, compute: Callable[[], ComputedSteps]) -> ComputedSteps | Exception:
-        """Raising the error would give it a new traceback, which holds the inputs."""
+        """Call `compute`, and return any error: raising it would add a traceback that keeps the inputs in memory."""
         try:
             return compute()
         except Exception as error:
             return self._drop_tracebacks(error)
 
     def _drop_tracebacks(self, error: Exception) -> Exception:
-        """In a run, log and drop an error's tracebacks. Their tensors take memory that the next video needs."""
+        """In a run, log an error's tracebacks and remove them, to free the tensors that they reference."""
         if self._thread is None:  # outside a run, the caller gets the error and may want to debug it
             return error
         log_traceback(log, f"{self._source.location}: {self._extractor.name} raised an error", error)
@@ -151,7 +156,7 @@ class VideoPipeline(Pipeline):
             if cause.__cause__ is not None:
                 cause.__context__ = None  # `iter_causes` does not visit the context in this case
         if any(map(is_out_of_memory, iter_causes(error))):
-            gc.collect()  # tensors in reference cycles
+            gc.collect()  # frees the tensors that are in reference cycles
         return error
 
     def _compute(self, inputs: Any, segment: Segment, start: float, end: float) -> ComputedSteps:

@@ -15,7 +15,7 @@ TOP_K = 5  # classes per prediction
 
 @dataclass(frozen=True, eq=False)
 class ClassScores:
-    """Logits and probabilities, both float64 (classes,). A mean needs all classes, not only the best of each step."""
+    """The logits and probabilities of all classes, as float64 (classes,). Averaging over time needs all classes."""
 
     labels: Sequence[str]
     logits: Array

@@ -15,7 +15,7 @@ class WithHead(nn.Module):
     Attributes:
         trunk: Maps a batch to features (B, D).
         head: Maps features to logits (B, classes). None for a model without classes.
-        head_name: If the head was cut out of the trunk, its name there, for the setting `modules`.
+        head_name: The head's name in the original model, so that the setting `modules` can refer to it.
     """
 
     def __init__(self, trunk: nn.Module, head: nn.Module | None, *, head_name: str = "") -> None:
@@ -25,7 +25,7 @@ class WithHead(nn.Module):
         self.head_name = head_name
 
     def get_wrapped_modules(self) -> dict[str, nn.Module]:
-        """Return the parts of the original model by their names in it, where "" is the model itself."""
+        """Return the trunk and the head, keyed by their names in the original model. The trunk's name is ""."""
         if self.head is not None and self.head_name:
             return {"": self.trunk, self.head_name: self.head}
         return {"": self.trunk}
@@ -38,12 +38,13 @@ class WithHead(nn.Module):
         return features, None if self.head is None else self.head(features)
 
     def _run_on_float64(self, batch: Tensor) -> Any:
-        """Give float32 to a trunk with float32 weights, unless the trunk rejects that dtype."""
+        """Run the trunk on a float64 batch. If the weights are float32, first try the batch as float32."""
         dtypes = {tensor.dtype for tensor in self.state_dict().values()}
         if torch.float32 in dtypes and torch.float64 not in dtypes:
             try:
                 return self.trunk(batch.float())
-            except RuntimeError as error:  # a float64 constant need not be in the state dict
+            # The trunk may need float64 after all, because of a constant that is not in its state dict.
+            except RuntimeError as error:
                 if not re.search("double|float64|dtype", str(error), re.IGNORECASE):
                     raise
         return self.trunk(batch)

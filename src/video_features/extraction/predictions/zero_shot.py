@@ -26,7 +26,7 @@ def to_unit_length(vectors: Array) -> Array:
 
 @dataclass(frozen=True)
 class Calibration:
-    """How a model turns the similarity of an embedding and a text into a logit: `scale` times it, plus `bias`.
+    """Turns the similarity between an embedding and a text into a logit: `scale * similarity + bias`.
 
     Attributes:
         scale: The learned inverse temperature.
@@ -48,7 +48,8 @@ class ZeroShotHead:
     scale: float
     bias: float | None = None
     is_cosine: bool = True
-    warning: str | None = None  # about the texts; cached with them, so that every run reports it
+    # A warning about the texts. It is cached with their embeddings, so that every run logs it.
+    warning: str | None = None
 
     def __call__(self, embeddings: Array) -> Array:
         if self.is_cosine:
@@ -60,7 +61,7 @@ class ZeroShotHead:
 
 @dataclass(frozen=True)
 class ZeroShotPrompts:
-    """The texts to classify by."""
+    """The text prompts that serve as the classes of zero-shot predictions."""
 
     texts: tuple[str, ...]
     build_head: Callable[[tuple[str, ...], Path], ZeroShotHead]  # embeds texts with a checkpoint

@@ -68,6 +68,7 @@ def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Siz
     if count % 2 == 0:  # half of the crops come from the mirrored image
         views.append(library.flip(picture, (-1,)))
     bottom, right = height - size[0], width - size[1]
+    # The top left corners for three crops, along the axis with more room, and for five crops.
     three = [(0, middle[1]), middle, (bottom, middle[1])]
     if bottom <= right:
         three = [(middle[0], 0), middle, (middle[0], right)]

@@ -97,7 +97,7 @@ class FrameBatch:
         return stack_on_device(self._device, [rgb[rows, columns] for rgb in self._images]).permute(0, 3, 1, 2)
 
     def _convert_region(self, rows: slice, columns: slice) -> Tensor:
-        """Find a region of the displayed frames in the stored planes, convert it, and orient it for display."""
+        """Return a region of the frames as RGB. `rows` and `columns` refer to the frames after rotation and flips."""
         layout = self._images[0].layout
         height, width = self.shape[-2:]
         rows = _to_stored_range(rows, height, is_mirrored=0 in layout.mirrored)
@@ -106,6 +106,7 @@ class FrameBatch:
             rgb = _yuv_to_rgb(self._images, columns, rows, self._device).transpose(-1, -2)
         else:
             rgb = _yuv_to_rgb(self._images, rows, columns, self._device)
+        # `layout.mirrored` has 0 for rows and 1 for columns, which are the tensor's axes -2 and -1.
         return rgb.flip([axis - 2 for axis in layout.mirrored]) if layout.mirrored else rgb
 
     def to_tensor(self) -> Tensor:
@@ -118,7 +119,7 @@ def _to_stored_range(displayed: slice, length: int, *, is_mirrored: bool) -> sli
 
 
 def _apply_transform(transform: ImageTransform, batch: FrameBatch) -> Tensor:
-    # A plug-in's own method may read any pixel.
+    # A subclass that overrides these methods may read any pixel, so it gets whole frames instead of the lazy batch.
     cls = type(transform)
     is_overridden = cls.prepared is not ImageTransform.prepared or cls._resize is not ImageTransform._resize
     result: Tensor = transform.prepared(batch.to_tensor() if is_overridden else batch)
@@ -135,6 +136,7 @@ def matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
     """Whether the device reproduces the CPU's results bit for bit, as tested once on a few random images."""
     if transform.backend == "opencv":
         return False
+    # Somewhat larger than the target size, so that the test images are shrunk.
     side = min(transform.resize, default=128) + 30
     # A wide and a tall image to shrink, which cover both of PIL's axis orders, and a tiny one to enlarge.
     for height, width in ((side, 2 * side + 1), (5 * side // 2, side), (20, 31)):
@@ -150,7 +152,7 @@ def matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
 
 
 def _yuv_to_rgb(frames: Sequence[YuvPlanes], rows: slice, columns: slice, device: torch.device) -> Tensor:
-    """Convert a region of n frames as they are stored to uint8 (n, 3, h, w), with FFmpeg's arithmetic on x86.
+    """Convert a region of n unrotated YUV frames to uint8 RGB (n, 3, h, w), with FFmpeg's arithmetic on x86.
 
     Blocks of 2 × 2 pixels share their chroma, so the region is widened to whole blocks, and trimmed at the end:
 
@@ -173,14 +175,14 @@ def _yuv_to_rgb(frames: Sequence[YuvPlanes], rows: slice, columns: slice, device
 
 
 class ColorTerm:
-    """What a plane adds to RGB: (level − `zero`) × `factors`, rounded down. The factors are in units of 2^-13."""
+    """The contribution of a YUV plane to RGB: (value − `zero`) × `factors` / 2^13, rounded down."""
 
     def __init__(self, factors: Tensor, zero: int) -> None:
         self._factors = factors
         self._offsets = -zero * factors
 
     def apply(self, levels: Tensor) -> Tensor:
-        """uint8 → int16, which halves the traffic of the next steps."""
+        """Return the contribution of uint8 values as int16, which takes half the memory bandwidth of int32."""
         products = torch.addcmul(self._offsets, levels, self._factors)
         products >>= YUV_BITS
         return products.short()
@@ -188,7 +190,7 @@ class ColorTerm:
 
 @lru_cache(maxsize=64)
 def _get_color_terms(layout: YuvLayout, device: torch.device) -> tuple[ColorTerm, ColorTerm]:
-    """Return the term of Y, and the term of U and V in each channel of RGB."""
+    """Return the `ColorTerm` of the Y plane, and the `ColorTerm` of the U and V planes."""
     luma, red_v, green_u, green_v, blue_u = _get_coefficients(layout)
     luma_factors = torch.tensor([luma], dtype=torch.int32, device=device)
     chroma_factors = torch.tensor([[0, green_u, blue_u], [red_v, green_v, 0]], dtype=torch.int32, device=device)

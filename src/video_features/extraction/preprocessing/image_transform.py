@@ -75,10 +75,10 @@ class ImageTransform:
         return result
 
     def with_settings(self, settings: CropSettings) -> ImageTransform:
-        """Return a copy with the user's `crops`, `resize` and `crop_size`, as far as the settings have them.
+        """Return a copy that applies the user's `crops`, `resize` and `crop_size` settings.
 
-        Other sizes than the model's own never lead to padding. Without `resize`, a shorter side or a square size
-        grows to fit `crop_size`.
+        Sizes that the user gives never cause padding. If only `crop_size` is given, and it exceeds the model's
+        shorter-side or square resize, the resize is enlarged to match.
 
         Raises:
             SettingsError: The crop is larger than the resized frame.
@@ -97,14 +97,17 @@ class ImageTransform:
         if has_new_sizes and transform.crop:
             if transform.resize:
                 check_covers(transform.resize, transform.crop)
-            if transform.longest is None:  # otherwise the model was trained on letterboxed images
-                transform = replace(transform, fill=())  # whether a frame covers the crop may depend on its shape
+            # Turn off padding, so that a frame that is smaller than the crop raises an error. A model with `longest`
+            # keeps its padding, because it was trained on letterboxed images.
+            if transform.longest is None:
+                transform = replace(transform, fill=())
         return replace(transform, crops=settings.crops)
 
     def with_normalization(self, mean: tuple[float, ...] | None, std: tuple[float, ...] | None) -> ImageTransform:
         """Return a copy with another mean and standard deviation, in RGB order. None keeps the current value."""
         own_mean, own_std = self.mean, self.std
-        if self.values:  # the table is (level / 255 − mean) / std
+        # Recover the mean and std from the lookup table, whose entries are (pixel / 255 − mean) / std.
+        if self.values:
             own_std = tuple(1 / (table[-1] - table[0]) for table in self.values)
             own_mean = tuple(-table[0] / (table[-1] - table[0]) for table in self.values)
         if self.is_bgr and mean:
@@ -206,14 +209,16 @@ def with_interpolation(transform: ImageTransform, interpolation: str) -> ImageTr
     """Return a copy with the filter that a value of the setting `interpolation` names."""
     prefix, _, name = interpolation.partition("-")
     backend = BACKENDS.get(prefix, "pil")
-    if backend == "pytorch-float":  # a lookup table needs whole levels
+    # This backend returns fractional pixel values, which cannot index a lookup table. Use the mean and std instead.
+    if backend == "pytorch-float":
         transform = transform.with_normalization(None, None)
     return replace(transform, interpolation=name or interpolation, backend=backend, rounds_levels=False)
 
 
 def normalize_pixels(pixels: Any, mean: tuple[float, ...], std: tuple[float, ...]) -> Any:
     """Return (pixels / 255 − mean) / std in float32, for pixels (…, C, h, w) and one value per channel or for all."""
-    # Same order as torchvision, since each step rounds. Given a scalar, a GPU would multiply by its reciprocal.
+    # Keep torchvision's order of operations, since each one rounds. 255 is an array because a GPU would replace
+    # division by a scalar with multiplication by its reciprocal, which rounds differently.
     values = pixels / to_same_device(pixels, np.array([255], np.float32))
     values -= to_same_device(pixels, np.array(mean, np.float32)[:, None, None])
     values /= to_same_device(pixels, np.array(std, np.float32)[:, None, None])
@@ -221,7 +226,7 @@ def normalize_pixels(pixels: Any, mean: tuple[float, ...], std: tuple[float, ...
 
 
 def pad_to_square(frame: Frame) -> Frame:
-    """Return a frame that is centered on a black square. An odd pixel goes to the bottom or the right."""
+    """Center a frame on a black square. If the padding is uneven, the extra pixel goes to the bottom or the right."""
 
     def to_rgb() -> RGB:
         height, width, _ = frame.rgb.shape

@@ -37,13 +37,13 @@ WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the most t
 INT16_LIMIT = 2**15  # PyTorch uses as many fractional bits as keep its largest weight below this
 LANCZOS_RADIUS = 3  # in source pixels, unless shrinking widens it; no other filter is as wide
 
-# The order of the axes matters, because pixels are rounded in between. PIL resizes the width first, except that since
-# version 13 it starts with the height if that loses more than `HEIGHT_FIRST_RATIO` times as many pixels.
+# The order of the axes matters, because pixels are rounded after each axis. PIL resizes the width first. Since version
+# 13, it starts with the height if the height shrinks by over `HEIGHT_FIRST_RATIO` times as many pixels as the width.
 PIL_MAY_RESIZE_HEIGHT_FIRST = int(PIL.__version__.partition(".")[0]) >= 13
 HEIGHT_FIRST_RATIO = 2
 
-# PIL is faster per pixel, but resizes the whole image. Computing only a region wins if the image is large and the
-# region narrow: by a third for a square in 1080p. These limits affect only speed.
+# PIL is faster per pixel, but always resizes the whole image. Computing only the crop is faster if the image is large
+# and the crop is narrow: a square crop of a 1080p frame saves a third. These limits affect only speed.
 MIN_REGION_SOURCE_SIDE = 720  # pixels
 MAX_REGION_WIDTH_FRACTION = 2 / 3  # of the resized image
 
@@ -130,7 +130,9 @@ class Taps(NamedTuple):
 
 
 def _compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
-    """Recover PIL's weights by resizing impulse trains whose impulses are too far apart to overlap.
+    """Measure PIL's filter weights by resizing a test image whose rows have isolated nonzero pixels.
+
+    These pixels are so far apart that each output pixel is affected by only one of them, and so equals one weight.
 
     With 5 taps, the first row is 1 0 0 0 0 1 0 0 0 0 1, and the second 0 1 0 0 0 0 1 0 0 0 0.
     """
@@ -248,22 +250,23 @@ class AxisFilter:
 
     def interpolate(self, images: Any, axis: int) -> Any:
         """Apply float32 taps to an array or a tensor."""
-        # Not with `addcmul_`, which may skip the rounding of the product.
+        # Multiply and add separately. `addcmul_` may fuse the two steps, which rounds differently.
         weighted = (pixels * weights for pixels, weights in self._gather(images, axis))
         return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
 
     def accumulate(self, images: Tensor, axis: int) -> Tensor:
-        """Apply the fixed-point taps of an antialiased filter to a uint8 tensor, with one kernel per tap."""
+        """Apply the fixed-point weights of an antialiased filter to a uint8 tensor, along one axis."""
         taps = list(self._gather(images, axis))
         pixels, weights = taps[0]
-        sums: Tensor = weights.new_full(pixels.shape, 1 << (WEIGHT_BITS - 1))  # a half, as the shift rounds down
+        # Start at 0.5 in fixed point, so that the final shift rounds to the nearest integer.
+        sums: Tensor = weights.new_full(pixels.shape, 1 << (WEIGHT_BITS - 1))
         for pixels, weights in taps:
             sums.addcmul_(pixels, weights)
         sums >>= WEIGHT_BITS
         return sums.clamp_(0, 255).byte()
 
     def _gather(self, images: Any, axis: int) -> Iterator[tuple[Any, Any]]:
-        """Return for each tap the source pixel of every output pixel along `axis` (-1 or -2), and its weight."""
+        """Return one (source pixels, weights) pair per filter tap. The sum of their products resizes `axis`."""
         library = get_array_module(images)
         if library is np:
             taps = self._taps
@@ -283,15 +286,16 @@ class AxisFilter:
         The fixed-point sums have up to 31 bits, so they are exact in float64, in any order.
         """
         length = images.shape[-1]
-        count = images.size // length  # of lines
-        tiles = np.empty((math.ceil(count / TILE_LINES), TILE_LINES, length), np.uint8)  # the last has unused lines
+        num_lines = images.size // length
+        # Copy the lines into tiles of equal size. The last tile may be partly unused.
+        tiles = np.empty((math.ceil(num_lines / TILE_LINES), TILE_LINES, length), np.uint8)
         tiles.reshape(-1)[: images.size].reshape(images.shape)[...] = images
         sums = np.empty((*tiles.shape[:2], self._bands[-1].output.stop))
         for band in self._bands:
             np.matmul(tiles[..., band.source].astype(np.float64), band.weights, out=sums[..., band.output])
-        sums += 0.5  # the cast rounds down
+        sums += 0.5  # so that the cast, which truncates, rounds to the nearest integer
         resized = sums.clip(0, 255, out=sums).astype(np.uint8)
-        return resized.reshape(-1, resized.shape[-1])[:count].reshape(*images.shape[:-1], -1)
+        return resized.reshape(-1, resized.shape[-1])[:num_lines].reshape(*images.shape[:-1], -1)
 
     @cached_property
     def _bands(self) -> list[Band]:
@@ -326,4 +330,5 @@ def _get_axis_filter(
 def _take_pixels(images: npt.NDArray[Any], indices: npt.NDArray[np.int64], axis: int) -> npt.NDArray[Any]:
     if axis == -1:
         return np.take(images, indices, axis)
-    return images[..., indices, :]  # np.take would first copy a whole frame, whose channels come last
+    # np.take would first make a contiguous copy of the frame, which is a transposed view.
+    return images[..., indices, :]

@@ -24,11 +24,15 @@ from .outcome_log import OutcomeLog
 
 log = logging.getLogger(__name__)
 
-MAX_FIRST_CLAIMS = 8  # per worker until a video is done: a model's first batch may take minutes, to convert or compile
+# Until the first video is done, the run claims at most this many videos per worker. Converting or compiling a model may
+# take minutes, and other jobs could not take the claimed videos during that time.
+MAX_FIRST_CLAIMS = 8
 
 
 class TaskClaims:
-    """Without a `manager`, every claim succeeds: other processes that write to the same folder are ignored.
+    """Claims (locks) the outputs of tasks, so that jobs that share an output folder do not repeat each other's work.
+
+    Without a `manager`, every claim succeeds, and other jobs are ignored.
 
     Attributes:
         shares_folder: Whether this run has found another process's claim.
@@ -43,7 +47,8 @@ class TaskClaims:
         self._log = outcome_log
         self._limit: float = MAX_FIRST_CLAIMS * len(decider.run.device_names)
         self._held: dict[str, Claim] = {}  # by task name
-        self._held_elsewhere: dict[Task, list[Path]] = {}  # with the claim files
+        # The tasks that other processes have claimed, each with the paths of its claim files.
+        self._held_elsewhere: dict[Task, list[Path]] = {}
         self._archive_claim: Claim | None = None
         self._reported_at = -math.inf
         self._has_checked_mount = False
@@ -63,7 +68,7 @@ class TaskClaims:
         self._limit = math.inf
 
     def claim(self, task: Task) -> bool:
-        """Claim a task's outputs, or set it aside and return False."""
+        """Claim a task's outputs and return True. If another process has them, postpone the task and return False."""
         if self._manager is None:
             return True
         if not self._has_checked_mount:
@@ -89,11 +94,15 @@ class TaskClaims:
         return self.is_enabled and self._log.is_newly_done(task)
 
     def claim_archives(self, groups: Iterable[Task | ArchiveTasks]) -> Iterator[Task]:
-        """Yield the tasks. A sequential archive is claimed or set aside, so that only one job decompresses it."""
+        """Yield the tasks of all groups, but postpone the archives that another job is reading.
+
+        An archive without random access is claimed as a whole, so that only one job decompresses it.
+        """
         for group in groups:
             if self._manager is None or isinstance(group, Task):
                 yield from flatten_tasks([group])
                 continue
+            # Claims are made on output names, so give the archive a placeholder name.
             name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
             self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(Task(Video(name), 0, name)))
             if self._archive_claim is None:
@@ -110,18 +119,21 @@ class TaskClaims:
         return archives
 
     def skip_claimed(self, tasks: Iterable[Task]) -> Iterator[Task]:
-        """Set aside the tasks that other processes hold. Each job meets every video, so this has to be cheap."""
+        """Yield the tasks that no other process has claimed, and postpone the rest.
+
+        Every job runs this check for every video, so it has to be cheap.
+        """
         for task in tasks:
             if self._manager is not None and self.shares_folder and not self.is_done_elsewhere(task):
                 sidecars = self._decider.list_sidecar_paths(task)
                 if task.error is None and self._manager.is_claimed(sidecars):
                     self._held_elsewhere[task] = self._manager.list_claim_files(sidecars)
                     continue
-                self._log.read()  # it may have been finished since the last look
+                self._log.read()  # another job may have finished the video since the log was last read
             yield task
 
     def take_released(self, *, polls: bool) -> Iterator[Task]:
-        """Yield the set-aside tasks that are logged as done. With `polls`, also yield tasks whose claims are gone."""
+        """Yield the postponed tasks that are logged as done. With `polls`, also yield tasks whose claims are gone."""
         live_claims = None
         if polls and self._manager is not None:
             live_claims = self._manager.poll()
@@ -133,7 +145,7 @@ class TaskClaims:
                 yield task
 
     def report_wait(self) -> None:
-        """Log for whom the run is waiting, at most once a minute."""
+        """Log which videos or archives the run is waiting for, at most once a minute."""
         if time.monotonic() - self._reported_at < REMINDER_SECONDS:
             return
         if self.busy_archives:
@@ -145,7 +157,8 @@ class TaskClaims:
             return
         for task, provenance in product(self._held_elsewhere, self._decider.provenance.values()):
             holder = get_claim_holder(self._decider.sink, task.name, provenance)
-            if holder is not None:  # any other claim has just been released, or is about to be taken over
+            # A claim without a holder has just been released or has expired, so it is not worth reporting.
+            if holder is not None:
                 self._reported_at = time.monotonic()
                 text = "Waiting for %s that other processes are extracting, such as %s (%s)"
                 log.info(text, pluralize(len(self._held_elsewhere), "video"), task.location, holder)
@@ -160,7 +173,7 @@ class TaskClaims:
             self._manager.close()
 
     def _warn_on_bucket_mount(self) -> None:
-        """Warn if the output folder is a mounted bucket: each machine caches its own view, and misses other claims."""
+        """Warn if the output folder is a mounted bucket, where caching hides one machine's claims from the others."""
         root = self._decider.sink.root
         if not isinstance(root, Path) or self._decider.run.shard:
             return

@@ -9,7 +9,10 @@ from ...inputs.tasks import Task
 
 
 class WaitingCopies:
-    """Tasks with the same size, sample digest and time range run one after another."""
+    """Runs possibly identical videos one after another, so that later videos can reuse the first video's outputs.
+
+    Videos may be identical if they have the same file size, digest of sampled bytes, and time range.
+    """
 
     def __init__(self) -> None:
         self.num_waiting = 0
@@ -17,7 +20,7 @@ class WaitingCopies:
         self._queues: dict[Hashable, deque[Task]] = {}  # by the key of a task in progress
 
     def hold_back(self, task: Task, held_elsewhere: Iterable[Task]) -> bool:
-        """Queue a task and return True if a similar one is in progress, here or in another process."""
+        """Queue a task and return True if this or another process is extracting a possibly identical video."""
         if task.index in self._keys or task.fingerprint.sample_digest is None:
             return False
         key = _get_key(task)

@@ -16,7 +16,7 @@ from ....settings import RunSettings
 
 log = logging.getLogger(__name__)
 
-# Outcomes and forwarded log messages report everything that a user needs.
+# Silence Ray's own output. The outcomes and the workers' forwarded log messages tell the user enough.
 QUIET_INIT_OPTIONS: dict[str, Any] = {"logging_level": logging.WARNING, "log_to_driver": False}
 
 
@@ -73,11 +73,12 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
                     "a cluster, its token and RAY_AUTH_MODE must be the same here",
                     address="local",
                 )
-            ],  # Ray before 2.61 does not report a mismatch
+            ],  # before 2.61, Ray reports a wrong token as an ordinary connection failure
         ) from error
     finally:
         if threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGTERM, sigterm_handler)  # Ray's handler exits immediately, leaving partial files
+            # Restore our SIGTERM handler: the handler that Ray installs exits immediately, leaving partial files.
+            signal.signal(signal.SIGTERM, sigterm_handler)
     return True
 
 
@@ -85,7 +86,8 @@ def _join_running_cluster(ray: Any, auth_error: Any) -> bool:
     """Connect to a cluster that Ray discovers. Returns False if there is no cluster, or if it does not respond."""
     try:
         ray.init("auto", **QUIET_INIT_OPTIONS)
-    except auth_error:  # a ConnectionError since Ray 2.61, but a cluster exists: do not start another
+    # Since Ray 2.61, this is a kind of ConnectionError. But it shows that a cluster exists, so do not start another.
+    except auth_error:
         raise
     except ConnectionError as error:
         if error.__cause__ is not None:  # Ray found a cluster, but it does not respond
@@ -103,19 +105,19 @@ def _token_location() -> str:
 
 def get_worker_resources(run: RunSettings, nodes: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
     """Return the (CPUs, GPUs) to reserve for each worker."""
-    with_gpus = [node["Resources"] for node in nodes if node["Resources"].get("GPU", 0)]
+    gpu_nodes = [node["Resources"] for node in nodes if node["Resources"].get("GPU", 0)]
     gpus = run.gpus_per_worker
     if gpus is None:
-        gpus = 1.0 if with_gpus and run.device != "cpu" else 0.0
+        gpus = 1.0 if gpu_nodes and run.device != "cpu" else 0.0
     if run.cpus_per_worker is not None:
         return run.cpus_per_worker, gpus
-    if gpus and with_gpus:  # a node's CPUs are shared among its GPUs
-        cpus = min(node.get("CPU", 0) * gpus / node["GPU"] for node in with_gpus)
+    if gpus and gpu_nodes:  # a node's CPUs are shared among its GPUs
+        cpus = min(node.get("CPU", 0) * gpus / node["GPU"] for node in gpu_nodes)
         return max(1.0, cpus // 1), gpus
-    largest = max((node["Resources"].get("CPU", 0) for node in nodes), default=0)
-    if not largest:  # an autoscaling cluster may have no worker nodes yet
+    max_node_cpus = max((node["Resources"].get("CPU", 0) for node in nodes), default=0)
+    if not max_node_cpus:  # an autoscaling cluster may have no worker nodes yet
         return DEFAULT_CPUS_PER_WORKER, gpus
-    return max(1.0, min(DEFAULT_CPUS_PER_WORKER, largest)), gpus
+    return max(1.0, min(DEFAULT_CPUS_PER_WORKER, max_node_cpus)), gpus
 
 
 def count_worker_slots(cpus: float, gpus: float, nodes: Sequence[Mapping[str, Any]]) -> int:

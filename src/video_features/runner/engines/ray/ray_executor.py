@@ -32,13 +32,17 @@ from .ray_worker import BundleDone, RayWorker, WorkerReady
 
 log = logging.getLogger(__name__)
 
-MAX_STARTS = 3  # per worker, by Ray; after that it is replaced, provided that any worker has ever started
-BUNDLE_SECONDS = 10.0  # target duration of a bundle
+# How often Ray starts or restarts one worker. After that, a new worker is requested, unless no worker has ever started.
+MAX_STARTS = 3
+# A bundle is the list of tasks that a worker gets in one call. It should take about this long.
+BUNDLE_SECONDS = 10.0
 MAX_BUNDLE_SIZE = 64  # tasks
 IDLE_SECONDS = 60.0  # after which an idle worker is stopped
-WARN_INTERVAL_SECONDS = 60.0  # while no worker fits on the cluster
+# How often to repeat the warning that no worker fits on the cluster.
+WARN_INTERVAL_SECONDS = 60.0
 SCALE_UP_INTERVAL_SECONDS = 5.0
-MAX_START_SECONDS = 300.0  # after which a failed video no longer waits for a worker that has not started
+# The retry of a failed video waits at most this long for another worker to start.
+MAX_START_SECONDS = 300.0
 
 
 @dataclass(eq=False)
@@ -129,12 +133,16 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             return [retried]
         if not worker.takes_new_tasks:
             return []
-        share = math.ceil(len(self._waiting) / len(self._free))  # among this and the other free workers
+        # Divide the waiting tasks evenly among the free workers. A worker with recent failures gets only one task.
+        share = math.ceil(len(self._waiting) / len(self._free))
         size = 1 if worker.num_failures else self._bundle_size
         return [self._waiting.popleft() for _ in range(min(share, size))]
 
     def _list_usable_workers(self) -> list[WorkerHandle]:
-        """Return the workers that have started or probably will start, since a faulty worker is often ready first."""
+        """Return the workers that have started or will probably start soon.
+
+        A faulty worker is often the first to be ready, so its failed videos must be able to wait for the others.
+        """
         ready = [worker for worker in self._workers if worker.is_ready]
         recently = time.monotonic() - MAX_START_SECONDS
         starting = [worker for worker in self._workers if not worker.is_ready and worker.requested_at > recently]
@@ -162,7 +170,8 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             options = {"num_cpus": cpus, "num_gpus": gpus, "max_restarts": MAX_STARTS - 1, "max_concurrency": 2}
             self._actor_class = self._ray.remote(**options, scheduling_strategy="SPREAD")(RayWorker)
             self._cpus, self._gpus = cpus, gpus
-            if not gpus:  # Ray does not hide the GPUs of a node
+            # Ray leaves a node's GPUs visible to workers that have not reserved any, so force the CPU.
+            if not gpus:
                 self._config = replace(self._config, run=replace(self._config.run, device="cpu"))
         self._num_slots = slots = count_worker_slots(self._cpus, self._gpus, self._nodes())
         if not slots and time.monotonic() - self._warned_at > WARN_INTERVAL_SECONDS:
@@ -206,6 +215,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         """Ask to be notified when a worker has started. Ray restarts a dead worker, for up to MAX_STARTS starts."""
         worker.is_ready = False
         worker.requested_at = time.monotonic()
+        # `max_task_retries=-1` repeats the call after every restart of the worker.
         self._await(worker, worker.actor.ready.options(max_task_retries=-1).remote(), is_bundle=False)
 
     def _await(self, worker: WorkerHandle, call: Any, *, is_bundle: bool) -> None:
@@ -261,7 +271,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._free.append(worker)
 
     def _handle_exit(self, worker: WorkerHandle, reason: str) -> None:
-        """Retry the tasks of a dead worker. All of them are suspects, unless its node is gone."""
+        """Retry a dead worker's tasks. The death counts against each of them, unless the whole node was lost."""
         is_node_lost = worker.site not in [node["NodeID"] for node in self._nodes()]
         bundle, worker.bundle = worker.bundle, []
         self._on_worker_lost(bundle)
@@ -285,7 +295,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
 
 
 def _describe_error(error: BaseException | None) -> str:
-    """Return our own message in a Ray error, or else its last line, which follows its tables and tracebacks."""
+    """Return the message of a VideoFeaturesError that Ray has wrapped. For other errors, return the last line."""
     cause = getattr(error, "cause", error)
     if isinstance(cause, VideoFeaturesError):
         return to_message(cause)

@@ -73,7 +73,7 @@ class RayWorker:
         # The stream handler writes to Ray's logs, in case the worker dies before it returns its messages.
         logging.getLogger().handlers = [logging.StreamHandler(), forwarder]
         route_hub_logs()
-        # The driver has already logged the building of the extractors.
+        # Hide INFO messages, because the driver logged the same messages when it built its own extractors.
         logging.getLogger(PACKAGE).setLevel(logging.DEBUG if self._is_verbose else logging.WARNING)
         try:
             os.chdir(self._folder)
@@ -81,7 +81,9 @@ class RayWorker:
             log.debug("Relative paths will not work, because the driver's folder cannot be entered: %s", error)
         self.stop()  # a bundle that Ray reported as lost may still be running
         root = self._config.run.output_path
-        if isinstance(root, Path) and not (root / ".video_features").is_dir():  # which the driver has created
+        # The driver has created `.video_features`. If it is missing here, this machine does not share the output
+        # folder.
+        if isinstance(root, Path) and not (root / ".video_features").is_dir():
             raise OutputError(
                 Message("{output_path}: does not exist on {}", socket.gethostname(), output_path=root),
                 hints=[
