@@ -15,7 +15,10 @@ class TextTower(nn.Module, ABC):
 
     @abstractmethod
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
-        """`Tokens` as int64 (B, n) → embeddings (B, D), and token features (B, n, width) if the model has them."""
+        """Encode token IDs, and an attention mask if the model takes one, each int64 (B, n).
+
+        Returns embeddings (B, D), and token features (B, n, width) or None if the model does not expose them.
+        """
 
     @abstractmethod
     def tokenize(self, text: str) -> Tokens:
@@ -27,7 +30,7 @@ class TextTower(nn.Module, ABC):
 
     @abstractmethod
     def convert_tokenizer(self) -> PortableTokenizer:
-        """Return the equivalent of `tokenize`. Raises AttributeError or LookupError if there is none."""
+        """Convert the tokenizer to run without PyTorch. Raises AttributeError or LookupError if it is unsupported."""
 
     @abstractmethod
     def get_calibration(self) -> Calibration:

@@ -32,13 +32,15 @@ def load(
         architecture: A torchvision model name, or a function that builds the model.
         path: The checkpoint.
         published_name: Maps torchvision's keys to the checkpoint's keys.
-        others: The family's architectures by model name, so that an error can name the model that fits.
+        others: The family's architectures by model name. If the checkpoint belongs to one of these instead of
+            `architecture`, the error names that model.
     """
     model = build_without_init(_to_factory(architecture))
     variants = ModelVariants("model_name", {name: _to_factory(other) for name, other in (others or {}).items()})
     head_name, _ = list(model.named_children())[-1]
     head_keys = [key for key in model.state_dict() if is_within(key, [head_name])]
-    saved_names = {published_name(key).partition(".")[0] for key in head_keys}  # the classifier, in the checkpoint
+    # The checkpoint may call the classifier by another name than torchvision does.
+    saved_names = {published_name(key).partition(".")[0] for key in head_keys}
     load_state_dict_strict(
         model, read_checkpoint(path), path, published_name=published_name, others=variants, classifier=saved_names
     )

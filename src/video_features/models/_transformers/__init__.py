@@ -12,11 +12,11 @@ OWN_MODEL_HINT = (
 
 
 class UnsupportedArchitectureError(SettingsError):
-    """No feature can run a checkpoint, so the error must not suggest another feature."""
+    """Raised for a checkpoint that no feature can run, so that the message does not suggest another feature."""
 
 
 class EncoderOutput(NamedTuple):
-    """An output of a visual encoder, for one input."""
+    """Describes one output of a visual encoder: how its tokens are arranged, and which layer it comes from."""
 
     layout: TokenLayout
     layer: int | None = None  # the index of a hidden state

@@ -56,7 +56,8 @@ class TransformersModel(ModelFamily):
 
     Attributes:
         checkpoint: The selected checkpoint, whose config files are on local disk.
-        has_text_encoder: Whether the model classifies by the texts of `pred_texts`, and not by `get_labels`.
+        has_text_encoder: Whether the model can embed text. Its predictions are then zero-shot: the classes come from
+            the `pred_texts` setting instead of `get_labels`.
     """
 
     weights: ClassVar[Mapping[str, Weights]]
@@ -71,7 +72,7 @@ class TransformersModel(ModelFamily):
 
     @abstractmethod
     def configure(self, settings: Any) -> Any:
-        """Inspect the checkpoint, set `dimension` and `transform`, and return the settings with its defaults."""
+        """Set `dimension` and `transform` from the checkpoint, and return the settings with defaults filled in."""
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
@@ -90,7 +91,7 @@ class TransformersModel(ModelFamily):
         return self.checkpoint.weights
 
     def get_transform(self) -> Callable[[Any], Any]:
-        return self.transform  # `configure` has applied the settings
+        return self.transform  # `configure` has already applied the resize and crop settings
 
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
@@ -111,7 +112,7 @@ class TransformersModel(ModelFamily):
         return fields
 
     def load_encoder(self, kind: Literal["VisualEncoder", "AudioEncoder"], path: Path, **options: Any) -> nn.Module:
-        """Load the model, and wrap it in this class of `modeling_transformers`."""
+        """Load the weights at `path`, and wrap the model in the class that `kind` names."""
         from . import modeling_transformers as modeling
 
         model = modeling.load(path, self.checkpoint.folder)
@@ -123,7 +124,7 @@ class TransformersModel(ModelFamily):
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
     def warn_untested(self, architecture: str, output: str) -> None:
-        """Report which output is saved, because the model's authors may use a different output."""
+        """Warn that the architecture is untested, and say which output is saved: its authors may intend another."""
         cause = f"{self.name} has not been tested with the architecture {architecture}, and returns {output}"
         log_once(Message("{}: {}", self.checkpoint.name, cause, hints=[OWN_MODEL_HINT]))
 
@@ -146,7 +147,8 @@ class TransformersModel(ModelFamily):
 def locate_weights(name: str, defaults: Weights) -> Weights:
     """Return the weights in a local folder, or in the Hub repository `OWNER/NAME[@REVISION]`.
 
-    `defaults` supplies a repository's metadata, and its revision unless `name` has one.
+    For a Hub repository, `defaults` supplies metadata such as the license. It also supplies the revision if `name` has
+    no `@REVISION`.
     """
     folder = Path(name).expanduser()
     if not folder.is_dir():
@@ -166,7 +168,7 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
                 log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
     check_not_adapter(folder)
-    has_shards = any(folder.glob("*-of-*"))
+    has_shards = any(folder.glob("*-of-*"))  # such as model-00001-of-00002.safetensors
     hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
     raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
 
@@ -194,7 +196,10 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
 
 
 def get_class_labels(config: Any, head: str) -> list[str] | None:
-    """Return the class names if the model's class name contains `head`, such as "ImageClassification"."""
+    """Return the classifier's labels, or None unless the architecture's name contains `head`.
+
+    For example, "ViTForImageClassification" contains the head "ImageClassification".
+    """
     has_head = head in (config.architectures or [""])[0]
     return [config.id2label[index] for index in range(config.num_labels)] if has_head else None
 
@@ -206,8 +211,8 @@ class TransformersCheckpoint:
     name: str  # OWNER/NAME[@REVISION] on the Hub, or a folder
     weights: Weights
     folder: Path  # holds the config files
-    digest: str  # SHA-256 of their names and contents
-    runtime: str = "auto"  # of the text encoder
+    digest: str  # SHA-256 of the config files' names and contents
+    runtime: str = "auto"  # the runtime that runs the text encoder
     weights_key: str | None = None
 
     @property
@@ -221,7 +226,7 @@ class TransformersCheckpoint:
 
         @disk_cached("transformers", "torch", "torchvision")
         @functools.wraps(function)
-        def cached(digest: str, *arguments: Any) -> T:
+        def cached(digest: str, *arguments: Any) -> T:  # `digest` only serves as the cache key
             return function(self, *arguments)
 
         return cached(self.digest, *arguments)
@@ -256,7 +261,8 @@ class TransformersCheckpoint:
         """Describe the selected layers, or else the final output, for an image (3, h, w) or a clip (3, T, h, w).
 
         If the model rejects the input, `explain` turns the library's message into the SettingsError's message.
-        Without `traces`, the final tokens are described as a plain sequence, which saves seconds for a long clip.
+        With `traces=False`, the grid position of each final token is not determined, and the tokens are described as a
+        flat sequence. This saves seconds for a long clip.
         """
         if selection.has_layers:
             kind = "layers"
@@ -266,7 +272,7 @@ class TransformersCheckpoint:
             kind = "tokens" if traces else "sequence"
         try:
             found = self.inspect(_inspect_encoder, list(input_shape), kind)
-        except SettingsError:  # a ValueError that needs no explanation
+        except SettingsError:  # a subclass of ValueError, but its message is already meant for users
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
             raise SettingsError(explain(one_line_message(error))) from error
@@ -274,7 +280,7 @@ class TransformersCheckpoint:
         if selection.has_layers:
             outputs = [outputs[layer - 1] for layer in selection.resolve_layers(len(outputs))]
         for output in outputs:
-            if output.layout.fold > 1:
+            if output.layout.fold > 1:  # the layer has moved the frames into the batch axis
                 cause = Message("{}: layer {} processes single frames, not clips", selection.setting, output.layer)
                 raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
         return outputs
@@ -308,7 +314,10 @@ class TransformersCheckpoint:
 
 
 def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
-    """Return a repository's config and processor files. Which processor files exist depends on its age."""
+    """Download a repository's config and processor files, and return their paths, with the config first.
+
+    The names of the processor files vary between versions of transformers, so every known name is tried.
+    """
     command = fetch_command(feature, name)
     repository = weights.repository
     location = Weights(repository=repository, revision=weights.revision, filenames=(CONFIG_FILE,))

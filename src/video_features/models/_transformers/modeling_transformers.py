@@ -1,7 +1,7 @@
 """Image, video, audio and text encoders from transformers, https://github.com/huggingface/transformers.
 
-A checkpoint is loaded strictly, into the class that saved it, so that every tensor is accounted for. The encoder is
-then taken from that model.
+A checkpoint is loaded into the same model class that saved it, including any task head, so that missing and unexpected
+tensors can be detected. The encoder is then taken from that model.
 """
 
 from __future__ import annotations
@@ -44,12 +44,14 @@ from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transf
 from .._text.text_tower import TextTower
 from . import OWN_MODEL_HINT, EncoderOutput
 
-_loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile
+# Only one thread loads at a time, because loading triggers lazy imports and changes transformers' global logging.
+_loading_lock = threading.RLock()
 MAX_LISTED_TENSORS = 3  # in an error message
 # wav2vec 2.0's mask embedding, and the step counter of batch normalization
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 CLASSIFIER_MODULES = ("classifier", "lm_head")
-UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")  # we use their tokens or logits, never the pooler's output
+# Model types whose pooler weights may be missing from a checkpoint, because we never use the pooler's output.
+UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")
 
 SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
 FULL_PADDING_TYPES = ("videoprism", *SIGLIP_TYPES)  # trained on text padded to the maximum length
@@ -92,9 +94,10 @@ def load_component(class_name: str, folder: Path) -> Any:
 
 
 def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
-    """Load the weights at `path` into the model configured in `folder`. Only its head may differ.
+    """Load the weights at `path` into the model whose config is in `folder`.
 
-    `without` names the configs of optional encoders to leave out, such as "audio_config".
+    Raises WeightsError unless all tensors match the model. Only an unused classifier may differ. `without` names the
+    configs of optional encoders to leave out, such as "audio_config".
     """
     with _loading_lock, _silence_loading_report():
         config = load_component("AutoConfig", folder)
@@ -102,7 +105,8 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
             setattr(config, name, None)
         state = dict(remove_compile_wrappers(read_checkpoint(path)))
         model, report = _load_state(config, state, path)
-        # The library renames legacy keys, so only an attempt shows whether the names fit as they are.
+        # If the keys do not match, retry without the prefix that a training script may have added. The keys cannot be
+        # compared before the first attempt, because transformers renames legacy keys while loading.
         if _describe_report(report, config.model_type, CLASSIFIER_MODULES):
             selected = _select_model_tensors(model, state, path)
             if selected.keys() != state.keys():
@@ -139,7 +143,7 @@ def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[st
 
 
 def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict:
-    """Remove the prefix that training added.
+    """Return the model's tensors, without a key prefix such as `backbone.` that a training script has added.
 
     The library's own prefix, such as `vit.`, stays, because it separates the encoder's keys from the task head's keys.
     """
@@ -174,7 +178,11 @@ def get_model_class(config: Any) -> Any:
 
 
 def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
-    """Run the model on the meta device, and describe its "embedding", final "tokens" or "sequence", or "layers"."""
+    """Run the model on the meta device, and return the layouts of the requested `output`.
+
+    `output` is "embedding" for the text-aligned embedding, "layers" for all hidden states, "tokens" for the final
+    tokens with their grid positions, or "sequence" for the final tokens without positions.
+    """
     config = load_component("AutoConfig", folder)
     with _loading_lock, torch.inference_mode(False), torch.no_grad():
         with torch.device("meta"):
@@ -199,7 +207,8 @@ def _inspect_layers(model: Any, pixels: Tensor) -> list[EncoderOutput]:
     def record(module: nn.Module, inputs: Any, output: Any) -> None:
         tensor = get_first_tensor(output)
         if tensor is not None:
-            returned[module].append(weakref.ref(tensor))  # a strong reference would keep its position labels alive
+            # `PositionTracker` keeps data for every live tensor, so a strong reference would waste memory.
+            returned[module].append(weakref.ref(tensor))
 
     for module in names:
         module.register_forward_hook(record)
@@ -225,9 +234,9 @@ class VisualEncoder(nn.Module):
 
     Args:
         model: The transformers model.
-        selection: Its `pool` is "embedding", or one of `pool_tokens`.
+        selection: How to pool the tokens. With `pool="embedding"`, the text-aligned embedding is returned instead.
         outputs: The selected layers, or the encoder's final output.
-        predict: Whether to compute the second output.
+        predict: Whether `forward` returns logits as its second value, instead of None.
         zero_shot: Whether the second output is the text-aligned embedding instead of logits.
     """
 
@@ -265,7 +274,10 @@ class VisualEncoder(nn.Module):
         return pooled, self._compute_logits(pixels, states[0]) if self._predict else None
 
     def _compute_layers(self, pixels: Tensor) -> list[Tensor]:
-        """Return the selected hidden states. The pass ends early if submodules return all of them."""
+        """Return the selected hidden states.
+
+        If each state is the output of a known submodule, hooks capture the states and the later layers are skipped.
+        """
         taps = [Tap("output", output.module) for output in self._outputs if output.module]
         if len(taps) == len(self._outputs):
             return capture_tensors(
@@ -284,7 +296,10 @@ class VisualEncoder(nn.Module):
 
 
 class ImageClassifier(nn.Module):
-    """Images (B, 3, h, w) → logits (B, classes) as both outputs. Every submodule runs once, as `modules` needs."""
+    """Maps images (B, 3, h, w) to logits (B, classes), which it returns as both the embeddings and the logits.
+
+    It is used with the `modules` setting, whose hooks require each submodule to run only once per forward pass.
+    """
 
     def __init__(self, model: Any) -> None:
         super().__init__()
@@ -313,7 +328,8 @@ class AudioEncoder(nn.Module):
         self.model = model.get_encoder() if self._model_type == "whisper" else model  # without the decoder
         self._selection, self._layers, self._predict = selection, layers, predict
         if layers:
-            self._remove_layers_after(max(1, *layers))  # the input of the first layer is recorded when it runs
+            # Keep at least one layer. Hidden state 0 is the first layer's input, and is recorded only if it runs.
+            self._remove_layers_after(max(1, *layers))
 
     def _remove_layers_after(self, last: int) -> None:
         is_whisper = self._model_type == "whisper"
@@ -321,14 +337,16 @@ class AudioEncoder(nn.Module):
         if last < len(encoder.layers):
             del encoder.layers[last:]
             if is_whisper or getattr(encoder.config, "do_stable_layer_norm", False):
-                encoder.layer_norm = nn.Identity()  # it would be applied to the last hidden state
+                # Otherwise the final norm would change the output of the layer that has now become the last.
+                encoder.layer_norm = nn.Identity()
 
     def get_wrapped_modules(self) -> dict[str, nn.Module]:
         return {"model.encoder" if self._model_type == "whisper" else "": self.model}
 
     def forward(self, inputs: Tensor) -> tuple[Tensor, Tensor | None]:
         if self._model_type == "clap":
-            is_longer = torch.zeros(len(inputs), 1, dtype=torch.bool, device=inputs.device)  # windows always fit
+            # CLAP takes a flag for audio that is longer than its input. Our windows never are.
+            is_longer = torch.zeros(len(inputs), 1, dtype=torch.bool, device=inputs.device)
             embeddings = self.model.get_audio_features(inputs, is_longer=is_longer).pooler_output
             return embeddings, embeddings if self._zero_shot else None
         encoder = self.model if self._model_type == "whisper" else _get_encoder(self.model)
@@ -345,7 +363,7 @@ class AudioEncoder(nn.Module):
 
 
 class TransformersTextTower(TextTower):
-    """The text side of the weights at `path`, whose config and tokenizer are in `folder`. See `load`."""
+    """The text encoder of a transformers checkpoint. `path` has the weights, and `folder` the config and tokenizer."""
 
     prompt = ""  # precedes every text
 
@@ -356,7 +374,8 @@ class TransformersTextTower(TextTower):
         model_type, text_config = self.model.config.model_type, self.model.config.text_config
         self._is_siglip = model_type in SIGLIP_TYPES
         self._pads = model_type in FULL_PADDING_TYPES
-        offset = text_config.pad_token_id + 1 if model_type == "clap" else 0  # RoBERTa's first position
+        # CLAP's text model, RoBERTa, numbers positions from `pad_token_id + 1`, which leaves fewer for the text.
+        offset = text_config.pad_token_id + 1 if model_type == "clap" else 0
         self._max_length = min(self._tokenizer.model_max_length, text_config.max_position_embeddings - offset)
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
@@ -472,7 +491,10 @@ def _compute_tokens(model: Any, pixels: Tensor) -> Tensor:
 
 
 class _NoLayerDrop(TorchFunctionMode):
-    """Keeps the user's random state: wav2vec 2.0 and its relatives draw a number per layer even in eval mode."""
+    """Stops LayerDrop from advancing the user's random number generator.
+
+    wav2vec 2.0 and related models call `torch.rand([])` for each layer, even in eval mode.
+    """
 
     def __torch_function__(
         self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None

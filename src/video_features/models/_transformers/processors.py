@@ -1,8 +1,8 @@
 """Converts transformers' image, video and audio processors to NumPy, so that preprocessing imports no model library.
 
-Image and video processors become an `ImageTransform`. Most resize in PyTorch, which is reproduced bit for bit. The
-exception is a processor that PIL matches to within one pixel value: its frames are resized by PIL, because stored
-embeddings were computed that way.
+Image and video processors become an `ImageTransform`. If resizing with PIL matches the processor to within 1 of 255
+intensity levels, PIL is used, so that embeddings stay the same as in earlier releases. Otherwise the processor's own
+resizing, usually PyTorch's, is reproduced bit for bit.
 
 The audio formulas follow `transformers.audio_utils` and the feature extractors of each architecture:
 https://github.com/huggingface/transformers/tree/main/src/transformers/models.
@@ -26,7 +26,7 @@ from .._library_transforms import PROBE_SIZES, build_image_transform
 from . import OWN_MODEL_HINT, UnsupportedArchitectureError
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
-LEVELS = 256  # of a uint8 pixel
+LEVELS = 256  # the number of values that a uint8 pixel can have
 PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
 CONVNEXT_WARP_SIDE = 384  # from this size on, ConvNeXt resizes to a square instead of cropping
 GRAY_IMAGE = np.full((256, 256, 3), 128, np.uint8)
@@ -44,7 +44,7 @@ INT16_SCALE = 2**15
 
 
 def inspect_image_processor(processor: Any) -> dict[str, Any]:
-    """Return the processor's output `size` (h, w), and its `transform` as by `describe_image_processor`."""
+    """Return the processor's output "size" (h, w), and the result of `describe_image_processor` as "transform"."""
     try:
         _, height, width = apply_image_processor(processor, GRAY_IMAGE).shape
     except (ValueError, TypeError) as error:  # Qwen2-VL's returns a list of patches, and LLaVA-NeXT's several tiles
@@ -57,7 +57,7 @@ def inspect_image_processor(processor: Any) -> dict[str, Any]:
 
 @cacheable_conversion
 def describe_image_processor(processor: Any) -> dict[str, Any]:
-    """Describe the `ImageTransform` that reproduces the processor on random images."""
+    """Return the fields of an `ImageTransform` that matches the processor, as verified on random images."""
     name = type(processor).__name__
     try:
         generic = _parse_processor(processor)
@@ -66,7 +66,8 @@ def describe_image_processor(processor: Any) -> dict[str, Any]:
         raise ConversionError(f"{name} is not supported ({one_line_message(error)})") from error
     images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
     probes = [(rgb, apply_image_processor(processor, rgb)) for rgb in images]
-    # In order of preference, each with the difference in pixel values that it may have
+    # (transform, allowed error in uint8 intensity levels), in order of preference. The first candidate may be off by
+    # one level, because earlier releases used it and their embeddings must not change.
     candidates = [(generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)]
     for transform, levels in candidates:
         if all(_is_within(levels, transform, rgb, expected) for rgb, expected in probes):
@@ -77,7 +78,7 @@ def describe_image_processor(processor: Any) -> dict[str, Any]:
 def build_processor_transform(
     conversion: Conversion, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
 ) -> Callable[[RGB], npt.NDArray[Any]]:
-    """Like `build_image_transform`, with the library's processor as the fallback."""
+    """Build the converted image transform. If the conversion has failed, use transformers' processor instead."""
     return build_image_transform(conversion, lambda: partial(apply_image_processor, load_processor()), settings)
 
 
@@ -101,7 +102,7 @@ def build_audio_transform(name: str, options: Mapping[str, Any]) -> Callable[[Fl
 def build_extractor_transform(
     conversion: Conversion, load_extractor: Callable[[], Any]
 ) -> Callable[[Floats], npt.NDArray[np.float32]]:
-    """Like `build_audio_transform`, with the library's feature extractor as the fallback."""
+    """Build the converted audio transform. If the conversion has failed, use transformers' feature extractor."""
     try:
         return build_audio_transform(**unwrap_conversion(conversion))
     except ConversionError as error:
@@ -111,12 +112,12 @@ def build_extractor_transform(
 
 @cacheable_conversion
 def describe_audio_processor(extractor: Any, model_type: str) -> dict[str, Any]:
-    """Describe the transform that reproduces the feature extractor on noise."""
+    """Return the name and options of the NumPy transform that matches the feature extractor, as verified on noise."""
     name = model_type if model_type in AUDIO_TRANSFORMS else "waveform"
     read_options, _ = AUDIO_TRANSFORMS[name]
     try:
         options = read_options(extractor)
-        for seconds in (1.0, 3.3):
+        for seconds in (1.0, 3.3):  # two arbitrary durations, which need different amounts of padding
             noise = np.random.default_rng(0).normal(0, 0.1, round(seconds * extractor.sampling_rate)).astype(np.float32)
             actual = build_audio_transform(name, options)(noise)
             expected = apply_audio_processor(extractor, noise)
@@ -135,7 +136,7 @@ def apply_audio_processor(extractor: Any, samples: Floats) -> npt.NDArray[np.flo
 
 
 def _parse_processor(processor: Any) -> ImageTransform:
-    """Read the options that all processors share."""
+    """Build an `ImageTransform` from the resize, crop and normalization options that all processors have."""
     size, crop = processor.size, processor.crop_size
     fields: dict[str, Any] = {"rounds_centre_down": True}
     if processor.do_resize:
@@ -158,6 +159,7 @@ def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTran
     if not transform.resize:
         return transform
     side = transform.resize[0]
+    # These processors resize to more than the declared size, and then crop the center (LeViT: 224 of 256 pixels).
     match type(processor).__name__.partition("ImageProcessor")[0]:
         case "ConvNext" if side >= CONVNEXT_WARP_SIDE:
             return replace(transform, resize=(side, side))
@@ -171,8 +173,9 @@ def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTran
 
 
 def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
-    """Whether the transformed image differs from `expected` by at most this many pixel values."""
-    step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]  # one pixel value, after normalization
+    """Return whether `transform(rgb)` differs from `expected` by at most `levels` uint8 intensity levels."""
+    # The size of one intensity level after normalization, per channel. The 0.01 below allows for rounding errors.
+    step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]
     actual = transform(rgb)
     return actual.shape == expected.shape and bool((np.abs(actual - expected) <= (levels + 0.01) * step).all())
 
@@ -229,7 +232,8 @@ def _mel_power(windows: Floats, taper: Floats, fft_size: int, filters: Floats) -
     return np.abs(np.fft.rfft(windows * taper, fft_size)) ** 2 @ filters
 
 
-# {model type: (reads the options from a feature extractor, applies them)}. Unlisted types use "waveform".
+# {model type: (function that reads options from a feature extractor, NumPy transform that takes these options)}. Other
+# model types use the entry "waveform".
 AUDIO_TRANSFORMS: dict[str, tuple[Callable[[Any], dict[str, Any]], Callable[..., Floats]]] = {
     "waveform": (lambda extractor: {"normalize": bool(extractor.do_normalize)}, _normalize_waveform),
     "wav2vec2-bert": (

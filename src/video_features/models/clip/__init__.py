@@ -71,7 +71,8 @@ OPEN_CLIP = Paper(
 )
 CUSTOM = "custom"
 HERO_SIDES = {"ViT-B/32": 224, "RN50x4": 288}  # input sizes of the models that HERO supports
-BF16_MODELS = ("ViT-B/32",)  # measured with the published weights by benchmarks/fast.py
+# Models that stay accurate in bf16, as measured with the published weights by benchmarks/fast.py.
+BF16_MODELS = ("ViT-B/32",)
 CARD = ModelCard(
     embedding="One frame: its embedding in the joint image-text space, not normalized.",
     papers=(PAPER, OPEN_CLIP),
@@ -122,7 +123,8 @@ class Settings(PatchSettings):
             )
 
     @property
-    def shorter_side(self) -> int | None:  # see `_hero`
+    def shorter_side(self) -> int | None:
+        """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
         return HERO_SIDES[self.model_name] if self.preprocessing == HERO else None
 
     @property
@@ -142,7 +144,7 @@ class Clip(FrameModel):
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.model_name = name = settings.model_name
-        self.is_custom = settings.weights is not None
+        self.is_custom = settings.weights is not None  # the user's own checkpoint, under any model name
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
             self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
@@ -172,6 +174,7 @@ class Clip(FrameModel):
         weights = Weights(trained_on=tag, paper=paper, dependencies=list_text_files(model_name))
         if not location["repository"]:
             return replace(weights, url=location["url"], has_unique_name=True)
+        # open_clip writes a Hub location as OWNER/NAME/FILE, or as OWNER/NAME/ for its default file names.
         repository, _, filename = location["repository"].rpartition("/")
         weights = replace(weights, repository=repository, license=get_repository_license(repository))
         if filename:
@@ -265,7 +268,10 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
 
 
 def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[str, Any]:
-    """See `inspect_patches`. A custom model's architecture comes from its `weights`."""
+    """Return the token layouts that `inspect_patches` finds for this model, cached on disk.
+
+    For the model name "custom", the architecture is inferred from the checkpoint `weights`.
+    """
     path, sha256 = None, ""
     if name == CUSTOM:
         file = resolve_weights(weights, model=name)

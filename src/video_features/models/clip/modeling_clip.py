@@ -78,7 +78,7 @@ def build_image_encoder(clip: Any, *, predict: bool, patches: PatchEncoder | Non
 def read_clip_maps(
     model: Any, images: Tensor, *, indices: list[int] | int | None, norm: bool, stop_early: bool
 ) -> list[FeatureMap]:
-    """See `FeatureMapReader`."""
+    """Return the feature map and the prefix tokens of each selected layer of an open_clip image encoder."""
     trunk = getattr(model, "trunk", None)  # a timm model, which raises if asked for a class token that it lacks
     output = model.forward_intermediates(
         images,
@@ -94,7 +94,10 @@ def read_clip_maps(
 def inspect_clip_patches(
     name: str, architecture: str, path: Path | None, all_layers: bool, crop_size: int | None
 ) -> dict[str, Any]:
-    """See `inspect_patches`. If given, the OpenAI checkpoint at `path` defines the architecture."""
+    """Build the image encoder, and return the token layouts that `inspect_patches` finds for it.
+
+    If `path` is given, the architecture is inferred from that checkpoint, which must be in OpenAI's format.
+    """
     if path is not None:
         clip = load_openai(path)
     else:
@@ -107,7 +110,7 @@ def inspect_clip_patches(
 
 
 def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
-    """Return the options of `create_model` with which it takes nothing from the Hub for the text encoder."""
+    """Return options for `open_clip.create_model` that keep it from contacting the Hub for the text encoder."""
     options: dict[str, Any] = {"pretrained_text": False}
     folder = fetch_text_config(name)
     if folder is not None:
@@ -117,7 +120,10 @@ def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
 
 
 def _load_tokenizer(architecture: str, folder: Path | None) -> Any:
-    """`folder` has the files of a transformers tokenizer, for which `get_tokenizer` would ask the Hub."""
+    """Load a transformers tokenizer from `folder`, or open_clip's built-in tokenizer if `folder` is None.
+
+    `open_clip.get_tokenizer` is avoided for a transformers tokenizer, because it would contact the Hub.
+    """
     if folder is None:
         return open_clip.get_tokenizer(architecture)
     config = get_text_config(architecture)
@@ -127,7 +133,7 @@ def _load_tokenizer(architecture: str, folder: Path | None) -> Any:
 
 
 class ClipTextTower(TextTower):
-    """The text side of an open_clip model, not normalized. `architecture` selects the tokenizer."""
+    """The text encoder of an open_clip model. It does not normalize. `architecture` selects the tokenizer."""
 
     def __init__(self, clip: Any, architecture: str, tokenizer_folder: Path | None = None) -> None:
         super().__init__()
@@ -144,14 +150,18 @@ class ClipTextTower(TextTower):
         with last_layer.register_forward_hook(lambda module, inputs, output: outputs.append(output)):
             embeddings = self.clip.encode_text(tokens[0], normalize=False)
         features = get_first_tensor(outputs)
-        has_tokens = features is not None and features.shape[:-1] == tokens[0].shape  # CoCa normalizes after pooling
+        # CoCa applies `ln_final` after pooling, so its output there has no token axis.
+        has_tokens = features is not None and features.shape[:-1] == tokens[0].shape
         return embeddings, features if has_tokens else None
 
     def tokenize(self, text: str) -> Tokens:
         return self._tokenizer([text]).tolist()
 
     def is_truncated(self, text: str) -> bool:
-        """Tokenize with room for one more token. A text that already fits gains only padding, like the empty text."""
+        """Return whether the text is too long, by tokenizing it again with room for one more token.
+
+        If the text fits, the extra token is padding, as it is for an empty text.
+        """
         return self._find_extra_token(text) != self._find_extra_token("")
 
     def _find_extra_token(self, text: str) -> Counter[int]:
@@ -178,8 +188,8 @@ def load_open_clip(
 ) -> Any:
     """Load the open_clip model `architecture` with the settings of the pretrained `tag`. `name` is for errors.
 
-    With `is_custom`, `path` is the user's own checkpoint. If it does not fit, the error names the entry of `others`,
-    {model name: architecture}, that it fits instead.
+    With `is_custom`, `path` is the user's own checkpoint. `others` maps other model names to their architectures. If
+    the checkpoint belongs to one of those models, the error names that model.
     """
     # open_clip only warns about an activation that does not match the weights.
     quick_gelu = get_pretrained_cfg(architecture, tag).get("quick_gelu", False)
@@ -211,7 +221,8 @@ def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict
         if not set(config) <= {"embed_dim", "vision_cfg", "text_cfg", "quick_gelu"}:
             continue  # not a plain CLIP
         width = config["vision_cfg"].get("width", DEFAULT_VIT_WIDTH)
-        widths = width, width // 2  # of a ViT, or of the first of a ResNet's three stem convolutions
+        # The first convolution has `width` output channels in a ViT, and half as many in a ResNet.
+        widths = width, width // 2
         text_width = config["text_cfg"].get("width")
         if (text_width, config["embed_dim"]) == tuple(projection.shape) and patches.shape[0] in widths:
             candidates[name] = partial(CLIP, **{key: value for key, value in config.items() if key != "quick_gelu"})

@@ -101,10 +101,14 @@ def list_alternative_models(name: str) -> dict[str, str]:
     return {f"{architecture}/{tag}": architecture for architecture, tag in tags.items()}
 
 
-# Once open_clip is imported this is instant, and listing all models must not write a cache file for each.
+# Skip the disk cache once open_clip is imported. The lookup is then instant, and listing all models would otherwise
+# write one cache file per model.
 @disk_cached("open_clip_torch", unless=lambda name: "open_clip" in sys.modules)
 def get_weights_location(name: str) -> dict[str, str]:
-    """Return where the weights are, and the repositories of the text encoder's config and the tokenizer, or ""."""
+    """Return the URL and the Hub repositories of a model's weights, text encoder config and tokenizer.
+
+    A location that the model does not have is "".
+    """
     config = _get_pretrained_config(name)
     text = get_text_config(split_model_name(name)[0])
     return {
@@ -148,7 +152,10 @@ def inspect_open_clip_model(name: str) -> ClipInfo:
 def describe_clip(
     embedding_size: int, image_size: int | tuple[int, int], pretrained: dict[str, Any], text_config: dict[str, Any]
 ) -> ClipInfo:
-    """`pretrained` is open_clip's entry for the weights, which may override the default preprocessing."""
+    """Collect a model's `ClipInfo`.
+
+    `pretrained` is open_clip's config for the weights, which may override the default preprocessing.
+    """
     from open_clip.transform import PreprocessCfg, merge_preprocess_dict
 
     size = (image_size, image_size) if isinstance(image_size, int) else tuple(image_size)

@@ -1,6 +1,7 @@
 """The files that some open_clip models take from other Hub repositories: a text encoder's config, and a tokenizer.
 
-Left to itself, open_clip has transformers ask the Hub for them on every load, which retries for minutes when offline.
+We download and cache these files ourselves. open_clip would request them from the Hub on every load, and those requests
+are retried for minutes when the machine is offline.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ FPS = 1.0  # as in the model card
 CLIP_FRAMES = 10
 CONTEXT_TOKENS = 8192
 MAX_AUDIO_SECONDS = 30  # the library's feature extractor truncates longer audio
-FRAMES_PER_AUDIO_TOKEN = 4  # of the spectrogram
+FRAMES_PER_AUDIO_TOKEN = 4  # spectrogram frames, not video frames
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,7 +78,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         None,
         f"Frames per clip. With audio alone, a clip lasts as long.  [default: {CLIP_FRAMES}]",
         metavar="N",
-        is_recorded_by_default=False,  # its absence marks embeddings of single frames
+        is_recorded_by_default=False,  # readers take outputs without a `stack_size` for single frames
     )
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N", changes_model=False
@@ -111,6 +111,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
                 Message("{precision}: the activations of EmbeddingGemma overflow fp16", precision="fp16"),
                 hints=["use bf16 or fp32"],
             )
+        # Reject the settings that would have no effect with the chosen modality.
         if self.modality == "frames":
             unused = ["stack_size", "step_size"]
         else:
@@ -177,7 +178,10 @@ class EmbeddingGemma2(TransformersModel):
 
 
 def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
-    """Fill in the defaults and reset what has no effect, so that equal embeddings have equal metadata."""
+    """Fill in the default settings, and reset the settings that have no effect with the chosen modality.
+
+    Two runs that compute the same embeddings then also save the same settings.
+    """
     values: dict[str, Any] = {}
     if settings.modality != "audio":
         values["image_tokens"] = settings.image_tokens or info["image_tokens"]
@@ -192,7 +196,7 @@ def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
 
 
 def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) -> AudioWindow:
-    """Return the window of audio that lasts as long as a clip, counted in tokens."""
+    """Return an audio window that lasts as long as one clip, rounded to a whole number of audio tokens."""
     fps = as_fraction(settings.extraction_fps or FPS)
     rate = info["rate"]
     if settings.modality == "both" and (rate / fps).denominator != 1:
@@ -215,7 +219,8 @@ def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) 
 
 def _check_context(settings: Settings, window: Window, audio: AudioWindow | None) -> None:
     """Raise SettingsError if the tokens of a clip's frames and audio exceed the model's context."""
-    markers = 2  # at the start and end of the input, of each frame, and of the audio
+    # A start token and an end token enclose each frame, the audio, and the whole input.
+    markers = 2
     tokens = markers
     if settings.image_tokens:
         tokens += window.size * (settings.image_tokens + markers)
@@ -247,7 +252,10 @@ def _build_spectrogram(info: dict[str, Any]) -> LogMelSpectrogram:
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint, modality: str) -> dict[str, Any]:
-    """Read the options of the processors that the modality needs, and verify that we reproduce them."""
+    """Read the embedding size and the preprocessing options that the modality needs.
+
+    Raises WeightsError if our NumPy preprocessing does not match the checkpoint's own processors.
+    """
     config = checkpoint.load_config()
     if config.model_type != MODEL_TYPE:
         raise SettingsError(
@@ -259,7 +267,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint, modality: str) -> di
         info["image_tokens"] = processor.max_soft_tokens
         info["patches"] = {"patch_size": processor.patch_size, "kernel": processor.pooling_kernel_size}
         is_reproduced = Patchifier(processor.max_soft_tokens, **info["patches"]).matches(processor)
-        if modality != "frames" and processor.add_timestamps:
+        if modality != "frames" and processor.add_timestamps:  # we do not add timestamps to the input
             is_reproduced = False
         _check_encoder(checkpoint, "vision", config.vision_config, is_reproduced=is_reproduced)
     if modality in ("audio", "both"):

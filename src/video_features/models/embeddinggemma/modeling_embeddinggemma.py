@@ -28,9 +28,11 @@ class Span(NamedTuple):
 
 
 class EmbeddingGemma(nn.Module):
-    """[pixels, positions], a spectrogram, or a list of all three → embeddings (B, D), also as logits if `predict`.
+    """Maps frames, audio or both to embeddings (B, D).
 
-    See `preprocessing` for the inputs. Only the encoders that are needed are loaded.
+    The input is [pixels, positions] for frames, a spectrogram for audio, or [pixels, positions, spectrogram] for both.
+    With `predict`, the embeddings are also returned as the second output, for zero-shot classification. Only the
+    encoders that are needed are loaded.
     """
 
     def __init__(self, path: Path, folder: Path, *, has_frames: bool, has_audio: bool, predict: bool) -> None:
@@ -41,7 +43,8 @@ class EmbeddingGemma(nn.Module):
         config, text = self.model.config, self.model.config.text_config
         ids = [text.bos_token_id, text.eos_token_id, config.boi_token_id, config.eoi_token_id]
         ids += [config.boa_token_id, config.eoa_token_index]
-        # The start and end markers of the input, a frame and audio: (3, 2, width). Nothing else needs the vocabulary.
+        # Embed the start and end tokens of the whole input, of a frame and of the audio: (3, 2, width). No other tokens
+        # are needed, so the large embedding table can then be freed.
         self.markers: Tensor
         self.register_buffer("markers", self.model.language_model.embed_tokens(torch.tensor(ids).view(3, 2)).detach())
         self.model.language_model.embed_tokens = None
@@ -67,7 +70,8 @@ class EmbeddingGemma(nn.Module):
     def _encode_frames(self, pixels: Tensor, positions: Tensor) -> Span:
         """Patches (B, T, n, pixels) at (x, y) positions (B, T, n, 2) → the tokens of all frames, each within markers.
 
-        This repeats the library's vision tower, which drops padding, so that its output shape depends on the data.
+        This reimplements the forward pass of transformers' vision tower, but keeps the padding. The original drops the
+        padding, which makes its output shape depend on the data and prevents exporting the model.
         """
         tower = self.model.vision_tower
         clips = len(pixels)
@@ -112,5 +116,6 @@ class EmbeddingGemmaTextTower(TransformersTextTower):
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         ids, mask = tokens
         output = self.model.language_model(input_ids=ids, attention_mask=mask)
-        # Padding beyond the sliding window attends to nothing, and each runtime gives it other values.
+        # Zero the features of padding tokens. Far from the text, such tokens attend to nothing, so their values would
+        # differ between runtimes.
         return _mean_pool(output, mask), output.last_hidden_state * mask[..., None]

@@ -24,7 +24,9 @@ PADDING = -1  # the position of a padding patch
 
 @dataclass(frozen=True)
 class Patchifier:
-    """Cuts a frame into patches: uint8 (H, W, 3) → float32 (patches, 3 · patch_size² + 2), the pixels and (x, y).
+    """Cuts a frame, uint8 (H, W, 3), into patches, float32 (patches, 3 · patch_size² + 2).
+
+    Each row holds the pixels of one patch, followed by the patch's (x, y) position.
 
     The patches that are pooled into one token are adjacent. With `kernel=2`, their order is:
 
@@ -54,7 +56,7 @@ class Patchifier:
         return self.max_tokens * self.kernel**2, 3 * self.patch_size**2 + 2
 
     def _get_token_grid(self, height: int, width: int) -> tuple[int, int]:
-        """Return the most rows and columns of tokens that have the frame's aspect ratio and fit the budget."""
+        """Return the largest token grid (rows, columns) with the frame's aspect ratio and at most `max_tokens`."""
         side = self.kernel * self.patch_size
         scale = math.sqrt(self.max_tokens * side**2 / (height * width))
         rows, columns = math.floor(scale * height / side), math.floor(scale * width / side)
@@ -95,7 +97,10 @@ class LogMelSpectrogram:
         return np.log(magnitudes @ self.filters + self.floor).astype(np.float32)
 
     def with_mask(self, window_size: int, samples: Floats) -> Floats:
-        """Pad to the frames of `window_size` samples, and append a band that is 0 for padding and otherwise 1."""
+        """Return the spectrogram of `samples`, padded as if the audio were `window_size` samples long.
+
+        An extra last band serves as the mask: it is 0 for padding, and 1 elsewhere.
+        """
         frames = np.pad(self(samples), ((0, 0), (0, 1)), constant_values=1)
         return np.pad(frames, ((0, window_size // self.hop_length - len(frames)), (0, 0)))
 

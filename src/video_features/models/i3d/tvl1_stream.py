@@ -36,7 +36,7 @@ PAPER = Paper(
 def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
     """Build a stream of pairs of consecutive grayscale frames, (2, H, W), resized as by `ImageTransform`.
 
-    The flow itself is computed in the preprocessing of the next stream, which runs on all cores.
+    The flow is computed later, in the preprocessing of I3D's flow stream, because preprocessing runs on all cores.
     """
     try:
         import cv2

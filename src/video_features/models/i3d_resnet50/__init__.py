@@ -44,7 +44,7 @@ WEIGHTS = {
     )
     for name in ("baseline", "nonlocal")
 }
-MIN_FRAMES = 7  # fewer leave nothing after temporal pooling
+MIN_FRAMES = 7  # a shorter clip has no time steps left after temporal pooling
 
 
 class I3DResNet50(ClipModel):

@@ -101,6 +101,7 @@ class PeAudioVideo(TransformersModel):
         return locate_weights(model_name, PUBLISHED)
 
     def configure(self, settings: Any) -> Any:
+        """Set the clip window and the preprocessing for the modality, and return the settings with their defaults."""
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if settings.extraction_total is not None and settings.modality != "video":
             raise SettingsError(
@@ -113,7 +114,7 @@ class PeAudioVideo(TransformersModel):
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
             settings = replace(settings, channels="mean")
-        elif self.samples_per_frame.denominator != 1:
+        elif self.samples_per_frame.denominator != 1:  # each frame needs a whole number of audio samples
             raise SettingsError(
                 Message(
                     "{extraction_fps} does not divide the audio sample rate, {} Hz", info["rate"], extraction_fps=fps

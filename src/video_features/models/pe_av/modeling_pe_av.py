@@ -17,7 +17,10 @@ from .._transformers.modeling_transformers import TransformersTextTower
 
 
 class PeAv(nn.Module):
-    """Frames (B, T, 3, h, w), audio (B, 1, n), or a list of both → embeddings (B, D), also as logits if `predict`."""
+    """Maps frames (B, T, 3, h, w), audio (B, 1, n), or a list of both to embeddings (B, D).
+
+    With `predict`, the embeddings are also returned as the second output, for zero-shot classification.
+    """
 
     def __init__(self, model: Any, modality: str, *, predict: bool) -> None:
         super().__init__()
@@ -44,7 +47,8 @@ class PeAv(nn.Module):
 def _align_video_to_audio(video_hidden_state: Tensor, audio_hidden_state: Tensor, **masks: Any) -> Tensor:
     """Upsample the video's time steps (B, T, D) to the audio's time steps (B, T', D') → (B, T', D).
 
-    For unpadded input this equals the library's function, which synchronizes with the GPU for every batch item.
+    This replaces transformers' function, which is slow because it waits for the GPU once per batch item. The results
+    are the same for input without padding.
     """
     steps = audio_hidden_state.shape[1]
     return interpolate(video_hidden_state.transpose(1, 2), size=steps, mode="nearest").transpose(1, 2)

@@ -17,7 +17,7 @@ from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from . import FLOW_SCALE, round_up_side
 
-SEARCH_RADIUS = 4  # of the correlation window, in pixels of a level
+SEARCH_RADIUS = 4  # the largest shift that the correlation tries, in pixels of a pyramid level's feature map
 NEIGHBORS = (2 * SEARCH_RADIUS + 1) ** 2
 NEGATIVE_SLOPE = 0.1  # of the leaky ReLUs
 CHANNELS = {1: 16, 2: 32, 3: 64, 4: 96, 5: 128, 6: 196}  # by pyramid level; each level halves the size of the maps
@@ -48,7 +48,7 @@ class PwcNet(nn.Module):
     def forward(self, pair: tuple[Pyramid, Pyramid]) -> tuple[Tensor, None]:
         """Pyramids of both frames → flow (B, 2, H'/4, W'/4), and None instead of logits.
 
-        The flow is in pixels of (H', W'), divided by 20.
+        The flow is in pixels of the resized frames (H', W'), divided by `FLOW_SCALE` as in training.
         """
         decoders = (self.moduleSix, self.moduleFiv, self.moduleFou, self.moduleThr, self.moduleTwo)
         flow = features = None
@@ -79,7 +79,7 @@ class FeaturePyramid(nn.Module):
 
 
 class Decoder(nn.Module):
-    """Computes the flow of a level from the level's maps and the flow of the level above, which has half the size."""
+    """Computes the flow at one pyramid level, from its feature maps and the flow of the next coarser level."""
 
     def __init__(self, level: int, align_corners: bool) -> None:
         super().__init__()
@@ -172,8 +172,8 @@ def correlation(first: Tensor, second: Tensor) -> Tensor:
 def warp(maps: Tensor, flow: Tensor, align_corners: bool) -> Tensor:
     """Warp maps (B, D, h, w) with flow (B, 2, h, w): each pixel is sampled at the position that its flow points to.
 
-    Pixels whose position is not fully inside the maps are zero. The grid is built for `align_corners=True`, the only
-    behavior of PyTorch 1.2, which the reference tool pins for this model. False, the default of later versions, shifts
+    Pixels whose position is not fully inside the maps are zero. The original code ran on PyTorch 1.2, whose
+    `grid_sample` always behaved like `align_corners=True`. Passing False, the default of later PyTorch versions, shifts
     the samples by up to half a pixel.
     """
     batch, _, height, width = maps.shape

@@ -61,8 +61,8 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
-    # Not settings of this feature: in a run with several features, they only apply to the others. The rate is fixed so
-    # that thresholds carry over between runs.
+    # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
+    # The frame rate is fixed, so that a threshold on a measure means the same in every run.
     extraction_fps: ClassVar[float] = STEPS_PER_SECOND  # type: ignore[misc]
     per: ClassVar[None] = None  # type: ignore[misc]
     dtype: ClassVar[str] = "float32"  # type: ignore[misc]
@@ -76,7 +76,7 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
 
 
 class QualityExtractor(Extractor):
-    """Reads the audio too, if there is any."""
+    """An extractor that reads the audio track, if there is one, as well as the frames, to measure loudness."""
 
     def segment_sampler(
         self,

@@ -12,16 +12,20 @@ from ...media import RGB
 
 Gray = npt.NDArray[np.uint8]
 
-MIN_SIDE = 360  # pixels; enough for the measures, even if bars take a quarter of it
-SHORTER_SIDE = 250  # of the measured image; every video of at least 360p has this much detail
-MAX_BLACK_LEVEL = 10  # of 255; lossy codecs do not keep bars at 0
-MIN_LIT_SHARE = 0.25  # of the pixels of a line, for it to be part of the image; subtitles and logos cover less
-MAX_BAR_LIT_SHARE = 0.05  # of the pixels of a line within a bar
-MAX_ASPECT_RATIO = 8  # a longer side is squeezed, to bound the work
+# Frames are never halved to a shorter side below this many pixels. Even if black bars take up a quarter of that side,
+# more than `SHORTER_SIDE` pixels remain.
+MIN_SIDE = 360
+SHORTER_SIDE = 250  # pixels; images are measured at this size, so that videos of 360p and above are comparable
+MAX_BLACK_LEVEL = 10  # a brighter pixel (of 255) is "lit"; lossy codecs do not keep black bars at exactly 0
+# A line (a row or column) belongs to the image if this fraction of its pixels is lit. Subtitles and logos cover less.
+MIN_LIT_SHARE = 0.25
+MAX_BAR_LIT_SHARE = 0.05  # at most this fraction of the pixels in a black bar may be lit
+MAX_ASPECT_RATIO = 8  # a more elongated image is squeezed to this ratio, to limit its number of pixels
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
-
-REBLUR_SIGMA = 1.25  # pixels: 0.5% of the shorter side
-NOISE_ENERGY = 0.05  # (levels per pixel)²; the rounding to 8 bits must not make a blank frame look sharp
+REBLUR_SIGMA = 1.25  # the blur with which sharpness is measured, in pixels: 0.5% of `SHORTER_SIDE`
+# Added to the gradient energy when measuring sharpness, so that 8-bit rounding noise does not make a blank frame look
+# sharp. The unit is (gray levels per pixel)².
+NOISE_ENERGY = 0.05
 
 
 class ActiveArea(NamedTuple):
@@ -47,7 +51,7 @@ class ActiveArea(NamedTuple):
         return ActiveArea(top, bottom, left, right)
 
     def crop(self, gray: Gray, margin: int = 0) -> Gray:
-        """Return this area of a frame, less `margin` lines beside each bar. It has at least one pixel."""
+        """Crop a frame to this area, and drop `margin` more pixels next to each bar. At least one pixel remains."""
         height, width = gray.shape
         return gray[_to_slice(self.top, self.bottom, height, margin), _to_slice(self.left, self.right, width, margin)]
 
@@ -73,7 +77,7 @@ def to_active_image(gray: Gray) -> ActiveImage:
 
 
 def to_small_gray(rgb: RGB) -> Gray:
-    """Convert to luma, and halve it while the shorter side stays at least 360. uint8 (H, W, 3) → uint8 (h, w)."""
+    """Convert uint8 (H, W, 3) to grayscale (h, w), and halve its size as often as `MIN_SIDE` allows."""
     gray: Gray = cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY)
     while min(gray.shape) >= 2 * MIN_SIDE:  # OpenCV has a much faster path for a factor of exactly two
         height, width = (side // 2 for side in gray.shape)
@@ -100,7 +104,10 @@ def resize(gray: Gray, size: tuple[int, int]) -> Gray:
 
 
 def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
-    """Convert fractions of a side to a slice of at least one line, less `margin` lines at each end that has a bar."""
+    """Convert the fractions `start` and `stop` of a side with `length` pixels to a slice of at least one pixel.
+
+    An end that borders a black bar is moved inward by `margin` pixels.
+    """
     first, end = round(start * length), round(stop * length)
     if start > 0:
         first += margin
@@ -120,7 +127,10 @@ def _find_active_area(gray: Gray) -> ActiveArea:
 
 
 def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
-    """Return the number of lines in the bars at both ends, given the share of each line that is not black."""
+    """Return the thickness in pixels of the black bars at the start and at the end of one axis.
+
+    `lit_shares` has the fraction of pixels that are not black, for each row or column along that axis.
+    """
     first, is_first_bar = _measure_dark_end(lit_shares)
     last, is_last_bar = _measure_dark_end(lit_shares[::-1])
     if is_first_bar and is_last_bar:
@@ -134,7 +144,10 @@ def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
 
 
 def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
-    """Return the number of leading dark lines, and whether they are a bar. Only a bar ends abruptly."""
+    """Return the number of dark rows or columns at the start of an axis, and whether they form a black bar.
+
+    A bar stays black right up to its edge, whereas dark image content brightens gradually.
+    """
     count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
     inner = lit_shares[: max(1, count - EDGE_LINES)]
     return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE

@@ -24,33 +24,34 @@ CHANNEL_WEIGHTS = {"LFE": 0.0, "LFE2": 0.0, "SL": 1.41, "SR": 1.41, "BL": 1.41, 
 
 
 class LoudnessMeter:
-    """Measures audio in consecutive steps, counted from `origin`.
+    """Measures the loudness of consecutive time steps, the first of which starts at `origin` seconds.
 
-    Each step is weighted in the frequency domain. Without a filter state, it does not matter where reading began.
+    The K-weighting is applied to each step's spectrum, instead of as a running filter. A step's loudness therefore does
+    not depend on earlier audio, and is the same wherever reading began.
     """
 
     def __init__(self, steps_per_second: int, origin: Fraction) -> None:
         self.step_seconds = Fraction(1, steps_per_second)
         self._origin = origin
-        self._energy: defaultdict[int, float] = defaultdict(float)  # by step: the weighted power × seconds
-        self._seconds: defaultdict[int, float] = defaultdict(float)
-        self._pending: list[npt.NDArray[np.float32]] = []  # (n, channels) each
-        self._pending_key = (0, 0, 0, "")  # their step, rate, channels and layout
+        self._energy: defaultdict[int, float] = defaultdict(float)  # {step index: K-weighted power × seconds}
+        self._seconds: defaultdict[int, float] = defaultdict(float)  # {step index: seconds of audio measured}
+        self._pending: list[npt.NDArray[np.float32]] = []  # audio that is not measured yet, (n, channels) each
+        self._pending_key = (0, 0, 0, "")  # the step index, sample rate, channel count and layout of `_pending`
 
     def add(self, chunk: AudioChunk) -> None:
         """Divide a chunk among the steps that it spans. A step is measured when the next step begins."""
         waveform = chunk.waveform
-        first = 0
+        start_sample = 0
         step = self._find_step(chunk.seconds)
-        while first < len(waveform):
+        while start_sample < len(waveform):
             step_end = self._origin + (step + 1) * self.step_seconds
-            stop = math.ceil((step_end - chunk.seconds) * chunk.rate)
+            stop_sample = math.ceil((step_end - chunk.seconds) * chunk.rate)
             key = (step, chunk.rate, waveform.shape[1], chunk.layout)
             if key != self._pending_key:
                 self._flush()
                 self._pending_key = key
-            self._pending.append(waveform[first:stop])
-            first = stop
+            self._pending.append(waveform[start_sample:stop_sample])
+            start_sample = stop_sample
             step += 1
 
     def read(self, seconds: Fraction) -> float:

@@ -19,24 +19,27 @@ from .gray_frames import ActiveImage, Gray, get_scaled_size, resize
 
 Floats = npt.NDArray[np.float32]
 
-SHORTER_SIDE = 144  # pixels; the other lengths in this file refer to this size
+SHORTER_SIDE = 144  # frames are compared at this size in pixels, to which the other lengths in this file refer
 PATCH = (7, 7)  # differences are averaged over patches, to suppress noise
-NOISE_LEVELS = 2.5  # of 255; compression alone changes a patch by less
-MISALIGNMENT = 0.15  # pixels; resampling alone shifts an edge by less
-MAX_CORNERS, CORNER_DISTANCE = 150, 10  # spread out, so that the largest area wins and not the most detailed one
+NOISE_LEVELS = 2.5  # a patch that changes by fewer gray levels (of 255) shows only compression noise
+MISALIGNMENT = 0.15  # an edge that moves by fewer pixels shows only the error of resampling
+# Tracked corners are kept some pixels apart, so that the camera motion is estimated from the largest area of the frame
+# and not from the most textured area.
+MAX_CORNERS, CORNER_DISTANCE = 150, 10
 MAX_ROUND_TRIP_ERROR = 1.0  # pixels, for a corner that is tracked forward and back
 TRACKING_WINDOW = (16, 16)
 TRACKING_CRITERIA = (cv2.TERM_CRITERIA_COUNT | cv2.TERM_CRITERIA_EPS, 10, 0.02)  # iterations, pixels
 MIN_TRACKS = 10
-MIN_BACKGROUND_SHARE = 0.25  # of the frame; tracks within a smaller area are an object on a plain background
+# If the tracked corners span a smaller fraction of the frame, they belong to an object on a plain background.
+MIN_BACKGROUND_SHARE = 0.25
 
 
 class Change(NamedTuple):
     """The change between two frames.
 
     Attributes:
-        camera: The mean displacement that the camera causes, in shorter sides of the frame.
-        objects: The mean displacement that remains, in the same unit.
+        camera: The mean pixel displacement due to camera motion, as a fraction of the frame's shorter side.
+        objects: The mean pixel displacement after removing the camera motion, in the same unit.
         correlation: How well motion explains the change, up to 1. Unrelated frames stay below about 0.3.
     """
 
@@ -47,7 +50,10 @@ class Change(NamedTuple):
 
 
 def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
-    """Compare the area that is within the black bars of both frames, in the four steps of this module's docstring."""
+    """Measure the camera motion and the object motion between two frames, ignoring their black bars.
+
+    The camera motion is estimated and undone first. The optical flow that remains is the motion of objects.
+    """
     shared = before.area.intersect(after.area)
     crops = [shared.relative_to(frame.area).crop(frame.pixels) for frame in (before, after)]
     size = get_scaled_size(crops[0], SHORTER_SIDE)
@@ -55,29 +61,33 @@ def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
     if not _find_differences(first, second, misalignment=0).any():
         return Change(is_frozen=True)
 
-    pixels = np.dstack(np.meshgrid(*(np.arange(side, dtype=np.float32) for side in size)))  # (h, w, 2): x, y
+    positions = np.dstack(np.meshgrid(*(np.arange(side, dtype=np.float32) for side in size)))  # (h, w, 2): x, y
     camera = _estimate_camera(first, _match_exposure(second, aligned=second, reference=first))
     # Undo the camera's motion. The first warp only serves to estimate the change of exposure more accurately.
-    moved = cv2.perspectiveTransform(pixels, camera)
-    aligned = _warp(second, moved, fill=first)
-    aligned = _warp(_match_exposure(second, aligned, first), moved, fill=first)
+    moved_positions = cv2.perspectiveTransform(positions, camera)
+    aligned = _warp(second, moved_positions, fill=first)
+    aligned = _warp(_match_exposure(second, aligned, first), moved_positions, fill=first)
     objects = 0.0
     differs = _find_differences(first, aligned, MISALIGNMENT)
     if differs.any():
         flow = _compute_flow(first, aligned)
         objects = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
-        aligned = _warp(aligned, pixels + flow, fill=first)
-    return Change(_mean_length(moved - pixels), objects, correlation=_correlate_details(first, aligned))
+        aligned = _warp(aligned, positions + flow, fill=first)
+    return Change(_mean_length(moved_positions - positions), objects, correlation=_correlate_details(first, aligned))
 
 
 def _match_exposure(image: Gray, aligned: Gray, reference: Gray) -> Gray:
-    """Scale an image by the gain from its aligned version to the reference. Fades and flicker are not motion."""
+    """Scale the brightness of `image` to match `reference`, so that fades and flicker do not count as motion.
+
+    The factor is estimated from `aligned`, which is `image` warped to line up with `reference`.
+    """
+    # Every fourth pixel is enough. Adding 0.5 avoids dividing by zero.
     gains = (reference[::4, ::4] + 0.5) / (aligned[::4, ::4] + 0.5)
     return cv2.convertScaleAbs(image, alpha=float(np.median(gains)))
 
 
 def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
-    """Return the (3, 3) homography that moves the background, or the identity if there is too little of it."""
+    """Return the background's motion as a (3, 3) homography, or the identity if too little can be tracked."""
     starts, ends = _track_corners(first, second)
     if len(starts) < MIN_TRACKS or cv2.contourArea(cv2.convexHull(starts)) < MIN_BACKGROUND_SHARE * first.size:
         return np.eye(3)
@@ -86,7 +96,8 @@ def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
     camera = np.eye(3) if similarity is None else np.vstack([similarity, [0, 0, 1]])
     if homography is None:
         return camera
-    # A turning camera needs the homography, which could also absorb object motion. So it has to fit much better.
+    # Only the homography can describe a turning camera, but it is flexible enough to absorb object motion too. So
+    # prefer it to the similarity transform (shift, rotation and zoom) only if it halves the error.
     similarity_error = _median_distance(cv2.perspectiveTransform(starts, camera), ends)
     homography_error = _median_distance(cv2.perspectiveTransform(starts, homography), ends)
     return homography if 2 * homography_error < similarity_error else camera
@@ -115,7 +126,10 @@ def _warp(image: Gray, positions: Floats, fill: Gray) -> Gray:
 
 
 def _find_differences(first: Gray, second: Gray, misalignment: float) -> npt.NDArray[np.bool_]:
-    """Return where two images differ by more than noise and a shift of `misalignment` pixels explain."""
+    """Return a mask of the pixels where two images differ.
+
+    Differences that noise or a shift of up to `misalignment` pixels could cause are ignored.
+    """
     difference = cv2.absdiff(first, second).astype(np.float32)
     if misalignment:
         gradient_y = cv2.Sobel(first, cv2.CV_32F, 0, 1, scale=1 / 8)
@@ -127,14 +141,14 @@ def _find_differences(first: Gray, second: Gray, misalignment: float) -> npt.NDA
 def _compute_flow(first: Gray, second: Gray) -> Floats:
     algorithm = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_FAST)  # not thread-safe, but cheap to create
     algorithm.setFinestScale(1)
-    algorithm.setPatchSize(6)  # small patches allow a deeper pyramid, and so faster objects
+    algorithm.setPatchSize(6)  # small patches allow more pyramid levels, which can follow faster objects
     algorithm.setPatchStride(3)
     algorithm.setVariationalRefinementIterations(0)
     return algorithm.calc(first, second, None)
 
 
 def _length(x: Floats, y: Floats) -> Floats:
-    return np.sqrt(x * x + y * y)  # the last bit of `cv2.magnitude` depends on memory alignment
+    return np.sqrt(x * x + y * y)  # `cv2.magnitude` is not reproducible: its rounding depends on memory alignment
 
 
 def _mean_length(vectors: Floats) -> float:

@@ -28,17 +28,22 @@ from .gray_frames import ActiveImage, Appearance, measure_appearance, to_active_
 from .loudness import LoudnessMeter
 from .motion import Change, measure_change
 
-MAX_PAIR_SECONDS = 1.2  # frames that are further apart are stills, or have a timestamp gap between them
+# Motion is not measured between frames that are further apart. They are still images, or the timestamps have a gap.
+MAX_PAIR_SECONDS = 1.2
 UNRELATED_CORRELATION = 0.35  # below this, motion does not explain the change between two frames
-DOUBTFUL_CORRELATION = 0.55  # below this, a pair is a cut if neither of its neighbors is as low
-MAX_CONSECUTIVE_CUTS = 2  # more unrelated pairs in a row are motion that is too fast to follow
+# A pair of frames with a lower correlation is a cut, provided that the pairs before and after it reach this value.
+DOUBTFUL_CORRELATION = 0.55
+# A longer run of unrelated frame pairs is taken for very fast motion, and not for a series of cuts.
+MAX_CONSECUTIVE_CUTS = 2
 CONTEXT_FRAMES = MAX_CONSECUTIVE_CUTS + 1  # a frame's motion depends on this many frames on each side
-MAX_AUDIO_LAG_SECONDS = 15  # live audio that is further behind has stopped; ffmpeg interleaves within 10 s
+# If the audio of a live source falls this far behind the frames, assume that it has stopped. FFmpeg keeps the two
+# within 10 s of each other.
+MAX_AUDIO_LAG_SECONDS = 15
 
 
 @dataclass
 class _MeasuredFrame:
-    """A frame of the source. Below five frames per second, it fills several steps."""
+    """A frame and its measurements. In a video below 5 fps, one frame can cover several time steps."""
 
     seconds: Fraction
     steps: list[EmbeddingSpan]
@@ -47,7 +52,10 @@ class _MeasuredFrame:
 
 
 class QualitySampler(FrameSampler):
-    """Yields only frames. The loudness of their time steps is in `meter` once both tracks have been read."""
+    """Selects the frames to measure, and passes the audio to the loudness `meter`.
+
+    The loudness of a time step is available once both the video and the audio have been read past that step.
+    """
 
     rate_hint = ""  # the rate is fixed
 
@@ -90,8 +98,10 @@ class QualitySampler(FrameSampler):
 
     def finish(self) -> Iterator[Frame]:
         yield from super().finish()
-        if not self.num_selected and self._latest is not None and self.segment == Segment():
-            self.num_selected = 1  # the video ends before the middle of the first step
+        is_whole_video = self.segment == Segment()
+        if not self.num_selected and self._latest is not None and is_whole_video:
+            # The video ends before the middle of the first time step. Use its last frame, so that it has one step.
+            self.num_selected = 1
             yield self.reframe(self._latest)
 
     def expected_count(self) -> int:
@@ -114,14 +124,14 @@ class QualitySampler(FrameSampler):
             self.finished_tracks.add(self._audio)
 
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
-        if self._latest is not None:  # the given `end` may be where the audio ends
+        if self._latest is not None:  # use the end of the frames, because `end` may be the end of the audio
             end = self._latest.end_seconds
         super().check_start(end, tolerance_seconds=tolerance_seconds)
 
 
 class QualityStream(Stream):
     def chain(self) -> list[Stream]:
-        """Return no streams, as there is no model to download, load or record."""
+        """Return the streams whose models must be loaded. There are none, because the measures need no model."""
         return []
 
     def create_chain(self, sampler: QualitySampler) -> QualityChain:
@@ -129,10 +139,10 @@ class QualityStream(Stream):
 
 
 class QualityChain:
-    """Implements `Chain`.
+    """Measures frames in background threads, and turns the results into time steps. Implements `Chain`.
 
-    All time steps of a file come from `drain`, because its audio may be read after the last frame. The tracks of a live
-    source are interleaved, so `push` returns its time steps.
+    For a file, `drain` returns all time steps at the end, because the audio may be read after the last frame. For a
+    live source, audio and frames arrive together, so `push` returns the time steps as they are completed.
     """
 
     def __init__(self, stream: Stream, sampler: QualitySampler) -> None:
@@ -156,8 +166,9 @@ class QualityChain:
     end = push
 
     def _take_finished(self) -> list[TimedEmbedding]:
-        """Return the time steps that no later frame or audio can change, and free the frames before their context."""
+        """Return the time steps that no later frame or audio can change, and drop the frames no longer needed."""
         self._wait(max_running=1)
+        # A frame is finished when the `CONTEXT_FRAMES` frames after it are measured, and its audio has arrived.
         stop = len(self._frames) - len(self._running) - CONTEXT_FRAMES
         while stop > self._num_returned and self._sampler.awaits_audio(self._frames[stop - 1].steps[-1].end_seconds):
             stop -= 1
@@ -165,6 +176,7 @@ class QualityChain:
             return []
         steps = list(self._iter_steps(stop))
         self._meter.discard_before(steps[-1].span.seconds)
+        # Keep the last returned frames, because detecting cuts in the next frames needs them.
         self._num_returned = min(stop, CONTEXT_FRAMES)
         del self._frames[: stop - self._num_returned]
         return steps
@@ -192,9 +204,9 @@ class QualityChain:
         yield from self._iter_steps(len(self._frames))
 
     def _iter_steps(self, stop: int) -> Iterator[TimedEmbedding]:
-        """Yield the new time steps of the frames before index `stop`.
+        """Yield the time steps of `_frames[:stop]` that have not been returned yet.
 
-        A frame's motion is the mean of the pairs before and after it.
+        A frame's motion is the mean of its motion from the previous frame and its motion to the next frame.
         """
         pairs = [None, *_iter_motion_rates(self._frames[: stop + CONTEXT_FRAMES]), None]
         for index in range(self._num_returned, stop):
@@ -244,7 +256,10 @@ def _iter_motion_rates(frames: Sequence[_MeasuredFrame]) -> Iterator[tuple[float
 
 
 def _find_cuts(correlations: Sequence[float]) -> list[bool]:
-    """Return which pairs span a cut. Fast motion lowers the correlation too, but for longer."""
+    """Return whether there is a cut within each pair of consecutive frames, given the pairs' correlations.
+
+    A cut lowers the correlation of one or two pairs. A longer run of low values is fast motion.
+    """
     cuts: list[bool] = []
     for is_unrelated, group in groupby(correlation < UNRELATED_CORRELATION for correlation in correlations):
         length = len(list(group))

@@ -59,7 +59,8 @@ TRAINED_ON = {
     "raft_small": "FlyingChairs, FlyingThings3D",
 }
 STRIDE = 8  # of RAFT's feature maps, in pixels of the frame
-# At 128 pixels the coarsest correlation map is 2×2. In a map with a single row or column, bilinear sampling gives NaN.
+# The smallest padded side for which the coarsest correlation map is 2×2. With only one row or column in that map,
+# bilinear sampling would give NaN.
 MIN_PADDED_SIDE = 128
 MIN_SIDE = MIN_PADDED_SIDE - STRIDE + 1  # the smallest side that is padded to MIN_PADDED_SIDE
 
@@ -126,14 +127,18 @@ class Raft(FlowModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_raft import load
 
-        # i3d has no `finetuned_on` setting to suggest
+        # If the checkpoint is for the other model size, the error suggests one of these `finetuned_on` values. When
+        # RAFT runs as part of I3D, that setting does not exist, so nothing is suggested.
         others = {"sintel": False, "raft_small": True} if self.weights_setting == "weights" else {}
         is_small = self.model_name.startswith("raft_small")
         return load(checkpoint, is_small=is_small, updates=self.settings.num_flow_updates, others=others)
 
 
 def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
-    """Return the padding (left, right, top, bottom) to multiples of 8. An odd pixel goes to the right or bottom."""
+    """Return the padding (left, right, top, bottom) that makes both sides multiples of 8.
+
+    If the padding of an axis is odd, the right or the bottom gets the extra pixel.
+    """
     horizontal, vertical = -width % STRIDE, -height % STRIDE
     return horizontal // 2, horizontal - horizontal // 2, vertical // 2, vertical - vertical // 2
 

@@ -42,8 +42,7 @@ PRINCETON_NAMES = {
     r"mask_predictor\.convrelu\.0\.": "module.update_block.mask.0.",
     r"mask_predictor\.conv\.": "module.update_block.mask.2.",
 }
-# {alias: name} of tensors that the authors' checkpoints of the large model contain twice. The tensor is read under
-# the second name.
+# The authors' checkpoints of the large model store some tensors under two names: {duplicate name: name to load}.
 ALIASES = {
     f"module.cnet.layer{layer}.0.norm3.{tensor}": f"module.cnet.layer{layer}.0.downsample.1.{tensor}"
     for layer in (2, 3)
@@ -99,7 +98,7 @@ class Raft(nn.Module):
 
 
 class ConditionedGru:
-    """torchvision's `ConvGRU` for one context."""
+    """Computes the same as torchvision's `ConvGRU`, for context features that stay fixed over all flow updates."""
 
     def __init__(self, gru: Any, context: Tensor) -> None:
         self._update = ConditionedConvolution(gru.convz, context)
@@ -115,13 +114,14 @@ class ConditionedGru:
 
 
 class ConditionedConvolution:
-    """A convolution of the channels (hidden, context, motion), called with (hidden, motion).
+    """A convolution over the concatenated channels (hidden, context, motion), whose context is fixed.
 
-    The context is the same in all updates, so its share of the sum is computed once.
+    The context's contribution to the output is computed once, and then acts as a bias. Each call therefore takes only
+    the channels (hidden, motion).
     """
 
     def __init__(self, convolution: nn.Conv2d, context: Tensor) -> None:
-        start = convolution.out_channels  # as many as the hidden state has
+        start = convolution.out_channels  # the context follows the hidden state, which has this many channels
         end = start + context.shape[1]
         weight = convolution.weight
         self._padding = convolution.padding
@@ -134,17 +134,22 @@ class ConditionedConvolution:
 
 
 class CorrelationPyramid:
-    """The correlations of all pairs of pixels of two feature maps (B, D, h, w), with the second at several scales."""
+    """The correlation of each pixel in one feature map (B, D, h, w) with every pixel in a second feature map.
+
+    Each level of the pyramid halves the resolution of the second map.
+    """
 
     def __init__(self, first: Tensor, second: Tensor, num_levels: int, radius: int) -> None:
         _, channels, height, width = first.shape
-        first = first / math.sqrt(channels)  # dividing the product would copy it: 4 GB at 1080p
+        # Scale before the matrix product. Scaling the product would copy it, which takes 4 GB at 1080p.
+        first = first / math.sqrt(channels)
         maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel
         # The offsets of the points that `look_up` samples around a target
         steps = torch.arange(-radius, radius + 1, device=first.device)
         window = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
         self._num_points = len(steps) ** 2
-        self._levels: list[tuple[Tensor, Tensor, Tensor]] = []  # (maps, scale, shift): see `look_up`
+        # (maps, scale, shift) per level. `target * scale + shift` gives the window's points for `grid_sample`.
+        self._levels: list[tuple[Tensor, Tensor, Tensor]] = []
         for level in range(num_levels):
             if level > 0:
                 maps = avg_pool2d(maps, 2)
@@ -157,7 +162,8 @@ class CorrelationPyramid:
     def look_up(self, target: Tensor) -> Tensor:
         """Return the correlations (B, levels · points, h, w) in a window around each pixel's target (B, 2, h, w)."""
         batch, _, height, width = target.shape
-        # One long last axis: arithmetic on an axis of length 2 is not vectorized.
+        # Repeat (x, y) along the last axis instead of broadcasting, because arithmetic on a last axis of length 2 is
+        # not vectorized.
         centers = target.permute(0, 2, 3, 1).reshape(-1, 2).repeat(1, self._num_points)
         levels = [sample_bilinear(maps, centers * scale + shift) for maps, scale, shift in self._levels]
         return torch.cat(levels, dim=3).view(batch, height, width, -1).permute(0, 3, 1, 2)
@@ -181,12 +187,16 @@ def coords_grid(maps: Tensor) -> Tensor:
 
 
 def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]) -> nn.Module:
-    """Load the small or large model. `others`, {finetuned_on: is_small}, lets errors name the variant that fits."""
+    """Load a checkpoint of the small or the large model, with torchvision's or the authors' tensor names.
+
+    `others` maps values of the `finetuned_on` setting to whether they select the small model. If the checkpoint is for
+    the other size, the error suggests the matching value.
+    """
     model = build_without_init(raft_small if is_small else raft_large)
     state = read_checkpoint(path)
     factories = {name: raft_small if small else raft_large for name, small in others.items()}
     variants = ModelVariants("finetuned_on", factories)
-    if has_component(state, "fnet"):  # the authors' names, under their prefix or another one
+    if has_component(state, "fnet"):  # only the authors' checkpoints have this submodule
         aliases = {alias.removeprefix("module."): name.removeprefix("module.") for alias, name in ALIASES.items()}
         load_state_dict_strict(
             model,

@@ -79,7 +79,8 @@ class DilatedDcnn(nn.Module):
         self.bn = nn.BatchNorm3d(channels, eps=1e-3)
 
     def forward(self, x: Tensor) -> Tensor:
-        if x.device.type == "cpu":  # reorder once, because otherwise each of the four convolutions would
+        # Convert the memory format once here. Otherwise each of the four convolutions would convert it again.
+        if x.device.type == "cpu":
             x = x.contiguous(memory_format=torch.channels_last_3d)
         return self.bn(torch.cat([self.get_submodule(f"Conv3D_{d}.layers")(x) for d in DILATIONS], dim=1))
 
@@ -96,7 +97,8 @@ class FrameSimilarity(nn.Module):
         x = normalize(self.projection(vectors), dim=2)
         similarities = pad(x @ x.transpose(1, 2), (LOOKUP_RADIUS, LOOKUP_RADIUS))  # (B, T, T + 100)
         batch, count, width = similarities.shape
-        sheared = pad(similarities.flatten(1), (0, count)).reshape(batch, count, width + 1)  # row t begins at column t
+        # Reshaping to rows that are one longer shifts row t left by t. Each row then starts with its frame's neighbors.
+        sheared = pad(similarities.flatten(1), (0, count)).reshape(batch, count, width + 1)
         return relu(self.fc(sheared[:, :, : 2 * LOOKUP_RADIUS + 1]))
 
 

@@ -71,7 +71,7 @@ ARCHITECTURES: dict[str, dict[str, int]] = {
     "slowfast_r101": {"layers": 101},
     "slowfast_16x8_r101_50_50": {"layers": 101, "temporal_blocks": 6, "frames": 64},
 }
-FRAMES = 32  # of the fast pathway
+FRAMES = 32  # the number of frames that the fast pathway takes
 SAMPLING_RATE = 2  # the fast pathway takes every second frame
 SLOW_FRAMES, SLOW_SAMPLING_RATE = 8, 8
 HERO_FPS, HERO_SIDE = 30, 224
@@ -86,9 +86,11 @@ preprocess_hero = replace(
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class HeroStream(Stream):
-    """Samples clips as HERO does, which decodes at 30 fps, but spaces their frames by the native rate, rounded down.
+    """Samples the frames of a clip as HERO_Video_Feature_Extractor does.
 
-    At 25 fps they cover only the first 1.8 of 2 seconds; at 60 fps, half of them repeat the last frame.
+    HERO decodes every video at 30 fps, but computes the frame indices from the video's native rate, rounded down. For a
+    25 fps video, the sampled frames therefore cover only the first 1.8 s of a 2 s clip. For a 60 fps video, half of the
+    indices are past the end of the clip, and repeat its last frame.
     """
 
     frames: int
@@ -148,12 +150,13 @@ class SlowFastFamily(ClipModel):
         )
 
         @property
-        def shorter_side(self) -> int | None:  # see `_hero`
+        def shorter_side(self) -> int | None:
+            """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
             return HERO_SIDE if self.preprocessing == HERO else None
 
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)
-        self.architecture = settings.model_name.partition(".")[0]
+        self.architecture = settings.model_name.partition(".")[0]  # without the suffix ".pyslowfast"
         if self.architecture == SLOW:
             if settings.preprocessing == HERO:
                 raise SettingsError(
@@ -163,11 +166,12 @@ class SlowFastFamily(ClipModel):
             self.dimension = 2048
             self.structure = ModelStructure(feature_maps="slow.layer4", published_name=_get_published_slow_name)
         else:
-            self.frames, self.sampling_rate = ARCHITECTURES[self.architecture].get("frames", FRAMES), SAMPLING_RATE
+            self.frames = ARCHITECTURES[self.architecture].get("frames", FRAMES)
+            self.sampling_rate = SAMPLING_RATE
         self.clip_length = self.frames * self.sampling_rate
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
         self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
-        super().__init__(settings, predict=predict)
+        super().__init__(settings, predict=predict)  # needs `clip_length`, the default of `stack_size`
         if self.settings.stack_size > self.clip_length:
             raise SettingsError(
                 Message(
@@ -212,7 +216,7 @@ def sample_clip(
 
 
 def pad_like_hero(items: Sequence[Any], size: int) -> list[Any]:
-    """Pad to `size` items: repeat the last item up to a full second, then repeat the last second."""
+    """Pad a clip to `size` frames: repeat the last frame to complete a second, then repeat that whole second."""
     padded = repeat_last(items, math.ceil(len(items) / HERO_FPS) * HERO_FPS)
     while len(padded) < size:
         padded += padded[-HERO_FPS:]

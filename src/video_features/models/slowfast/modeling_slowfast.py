@@ -25,8 +25,10 @@ from .._resnet3d import modeling_resnet3d as blocks
 BLOCKS = {50: (3, 4, 6, 3), 101: (3, 4, 23, 3)}  # {depth: blocks per stage}
 SLOW_WIDTH, FAST_WIDTH = 64, 8
 SLOW_KERNELS = (1, 1, 3, 3)  # the temporal kernel size of each stage
-FUSION_RATIO = 2  # output / input channels of a lateral connection
-POOLED_SIDE = 7  # of the last feature map at the training resolution, 224 pixels
+FUSION_CHANNEL_FACTOR = 2  # a lateral connection outputs this many times as many channels as it takes
+ALL_THIRD_STAGE_BLOCKS = BLOCKS[101][2]  # no depth has more blocks in its third stage
+NUM_CLASSES = 400  # Kinetics-400
+POOLED_SIDE = 7  # the height and width of the last feature map at the training resolution of 224 pixels
 # Our module names inside a block → pytorchvideo's
 PYTORCHVIDEO_BLOCK_NAMES = {
     "downsample.0": "branch1_conv",
@@ -61,10 +63,10 @@ class Slow(nn.Module):
         super().__init__()
         kernels = [[size] * count for size, count in zip(SLOW_KERNELS, BLOCKS[50], strict=True)]
         self.slow = Pathway(SLOW_WIDTH, fused=0, stem_kernel=1, kernels=kernels)
-        self.fc = nn.Linear(SLOW_WIDTH * 8 * blocks.EXPANSION, 400)
+        self.fc = nn.Linear(SLOW_WIDTH * 8 * blocks.EXPANSION, NUM_CLASSES)
 
     def forward(self, x: Tensor) -> Tensor:
-        for stage in range(5):
+        for stage in range(5):  # the stem and four residual stages
             x = self.slow(x, stage)
         return _pool(x)
 
@@ -83,18 +85,29 @@ class SlowFast(nn.Module):
     slow_indices: Tensor  # the slow pathway's frames: evenly spaced, including the first and the last
 
     def __init__(
-        self, *, frames: int = 32, ratio: int = 4, fused_frames: int = 5, layers: int = 50, temporal_blocks: int = 23
+        self,
+        *,
+        frames: int = 32,
+        ratio: int = 4,
+        fused_frames: int = 5,
+        layers: int = 50,
+        temporal_blocks: int = ALL_THIRD_STAGE_BLOCKS,
     ) -> None:
         super().__init__()
-        slow = _get_temporal_kernels(SLOW_KERNELS, layers, temporal_blocks)
-        fast = _get_temporal_kernels((3, 3, 3, 3), layers, temporal_blocks)
-        self.slow = Pathway(SLOW_WIDTH, fused=FUSION_RATIO * FAST_WIDTH, stem_kernel=1, kernels=slow)
-        self.fast = Pathway(FAST_WIDTH, fused=0, stem_kernel=5, kernels=fast)
-        widths = [FAST_WIDTH, *(FAST_WIDTH * blocks.EXPANSION * 2**stage for stage in range(3))]
-        self.fusions = nn.ModuleList(Fusion(width, fused_frames, ratio) for width in widths)
-        self.fc = nn.Linear((SLOW_WIDTH + FAST_WIDTH) * 8 * blocks.EXPANSION, 400)  # the last stage is 8 times as wide
-        count = frames // ratio
-        indices = torch.tensor([k * (frames - 1) // (count - 1) for k in range(count)])
+        slow_kernels = _get_temporal_kernels(SLOW_KERNELS, layers, temporal_blocks)
+        fast_kernels = _get_temporal_kernels((3, 3, 3, 3), layers, temporal_blocks)
+        self.slow = Pathway(SLOW_WIDTH, fused=FUSION_CHANNEL_FACTOR * FAST_WIDTH, stem_kernel=1, kernels=slow_kernels)
+        self.fast = Pathway(FAST_WIDTH, fused=0, stem_kernel=5, kernels=fast_kernels)
+
+        # The fast pathway feeds into the slow pathway after the stem, and after each of the first three stages.
+        fast_channels = [FAST_WIDTH, *(FAST_WIDTH * blocks.EXPANSION * 2**stage for stage in range(3))]
+        self.fusions = nn.ModuleList(Fusion(channels, fused_frames, ratio) for channels in fast_channels)
+        last_stage_width = (SLOW_WIDTH + FAST_WIDTH) * 8  # the width doubles three times
+        self.fc = nn.Linear(last_stage_width * blocks.EXPANSION, NUM_CLASSES)
+
+        # The slow pathway takes one in `ratio` frames, evenly spaced from the first frame to the last.
+        num_slow_frames = frames // ratio
+        indices = torch.tensor([k * (frames - 1) // (num_slow_frames - 1) for k in range(num_slow_frames)])
         self.register_buffer("slow_indices", indices, persistent=False)
 
     def forward(self, clip: Tensor) -> Tensor:
@@ -108,7 +121,8 @@ class SlowFast(nn.Module):
 class Pathway(nn.Module):
     """A ResNet backbone whose `forward` applies one stage, 0 to 4.
 
-    `fused` channels from the other pathway are added after the stem, and scale with the width at each stage.
+    `fused` is the number of channels from the other pathway that are concatenated to the stem's output. At later
+    stages, that number grows in proportion to the pathway's own channels.
     `stem_kernel` and `kernels` (per stage and block) are temporal kernel sizes.
     """
 
@@ -133,7 +147,7 @@ class Fusion(nn.Module):
 
     def __init__(self, channels: int, frames: int, ratio: int) -> None:
         super().__init__()
-        out = FUSION_RATIO * channels
+        out = FUSION_CHANNEL_FACTOR * channels
         self.conv = nn.Conv3d(channels, out, (frames, 1, 1), (ratio, 1, 1), (frames // 2, 0, 0), bias=False)
         self.bn = nn.BatchNorm3d(out)
 
@@ -142,7 +156,10 @@ class Fusion(nn.Module):
 
 
 def _get_temporal_kernels(stage_kernels: tuple[int, ...], layers: int, temporal_blocks: int) -> list[list[int]]:
-    """Expand each stage's temporal kernel size to one per block. The third stage has 1 after `temporal_blocks`."""
+    """Return the temporal kernel size of each block in each stage.
+
+    Blocks use their stage's size. In the third stage, the blocks after the first `temporal_blocks` use size 1.
+    """
     kernels = [[size] * count for size, count in zip(stage_kernels, BLOCKS[layers], strict=True)]
     kernels[2][temporal_blocks:] = [1] * len(kernels[2][temporal_blocks:])
     return kernels
@@ -163,7 +180,7 @@ def to_pytorchvideo_name(name: str) -> str:
 
 
 def to_pytorchvideo_module(module: str) -> str:
-    """Map our name of a submodule to pytorchvideo's. It is unchanged if no module there has the same output."""
+    """Convert our name of a submodule to pytorchvideo's, or return it unchanged if pytorchvideo has no equivalent."""
     pathway, _, rest = module.partition(".")
     if pathway == "fc":
         return "blocks.6.proj"
@@ -185,13 +202,13 @@ def to_pytorchvideo_module(module: str) -> str:
 
 
 def to_slow_name(name: str) -> str:
-    """Like `to_pytorchvideo_name`, for `Slow`."""
+    """Map a state dict key of our `Slow` model to pytorchvideo's key."""
     module, _, tensor = name.rpartition(".")
     return f"{to_slow_module(module)}.{tensor}"
 
 
 def to_slow_module(module: str) -> str:
-    """Like `to_pytorchvideo_module`, for `Slow`."""
+    """Map the name of a submodule of our `Slow` model to pytorchvideo's name."""
     return "blocks.5.proj" if module == "fc" else to_pytorchvideo_module(module).replace(".multipathway_blocks.0", "")
 
 

@@ -101,7 +101,7 @@ class Settings(AudioSettings, without=list_settings(Group.LAYERS, Group.STEPS)):
     batch_size: int | None = setting(
         8, "Windows of 30 s that are decoded together; at most 4 with OpenVINO.", metavar="N", changes_values=False
     )
-    # Not settings of this feature: in a run with several features, they only apply to the others.
+    # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
     per: ClassVar[None] = None  # type: ignore[misc]
     dtype: ClassVar[str] = "float32"  # type: ignore[misc]
 
@@ -116,7 +116,7 @@ class SpeechStream(Stream):
     def compute_test_outputs(self, session: Session, item: Array) -> list[Array]:
         vocabulary = self.transcriber.vocabulary
         decoder = BatchDecoder(session, vocabulary, [item, -item], size=2)
-        return decoder.compute_logits([vocabulary.start] * 2)  # the second step reads the cache
+        return decoder.compute_logits([vocabulary.start] * 2)  # two steps, to exercise the key-value cache too
 
 
 class SpeechStreamFields(StreamFields):
@@ -144,6 +144,7 @@ class Speech(TransformersModel, AudioModel):
         return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
 
     def configure(self, settings: Any) -> Any:
+        """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
         self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.published_weights(settings.model_name))
         name = checkpoint.display_name
         info = checkpoint.inspect(inspect_whisper)
@@ -177,7 +178,8 @@ class Speech(TransformersModel, AudioModel):
         return Whisper(load(checkpoint, self.checkpoint.folder), self.alignment_heads)
 
     def _create_splitter(self, weights: Mapping[str, LocalWeights]) -> SpeechSplitter:
-        # Two translations of the same audio need not share a word, so their windows could not be joined.
+        # Overlapping windows are joined at the words that they share. Two translations of the same audio may share no
+        # words, so windows do not overlap when translating.
         return SpeechSplitter(load_vad_weights(weights[VAD_KEY].path), overlap=not self.transcriber.translate)
 
 
@@ -189,7 +191,7 @@ def _locate_vad_weights() -> Weights:
 
 
 def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> TransformersCheckpoint:
-    """Fetch the tokenizer and the generation config, and extend the checkpoint's digest to them."""
+    """Fetch the tokenizer and the generation config, and return the checkpoint with both included in its digest."""
     folder = checkpoint.folder
     architecture = checkpoint.inspect(get_architecture)
     if architecture != ARCHITECTURE:

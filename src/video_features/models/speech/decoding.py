@@ -22,7 +22,8 @@ from .words import FRAME
 
 # Whisper's own rule: a window has no speech if the model predicts no speech and is unsure of its text.
 NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
-# A text is in a loop once it ends in at least MIN_LOOP_COPIES copies of a phrase, with MIN_LOOP_TOKENS tokens in total.
+# Whisper is considered stuck in a loop if its text ends in at least MIN_LOOP_COPIES copies of a phrase, and the copies
+# have at least MIN_LOOP_TOKENS tokens in total.
 MIN_LOOP_COPIES, MIN_LOOP_TOKENS = 3, 20
 
 
@@ -33,7 +34,8 @@ class Hypothesis:
     Attributes:
         log_probabilities: One value per token, and a last value for the step that ended the text.
         attention: The cross-attention (heads, frames) of each step, including the step that ended the text.
-        is_complete: Whether the model ended the text. Otherwise it was in a loop, or its context was full.
+        is_complete: Whether the model generated its end token. If not, decoding was stopped because the text kept
+            repeating itself or reached the maximum length.
     """
 
     tokens: list[int] = field(default_factory=list)
@@ -50,20 +52,24 @@ class Hypothesis:
         return num_repeated == 0
 
     def truncate(self, num_tokens: int) -> None:
-        """Keep the first tokens. The step that follows them counts as the step that ended the text."""
+        """Keep the first `num_tokens` tokens. The next token's probability and attention stand in for the end's."""
         del self.tokens[num_tokens:]
         del self.log_probabilities[num_tokens + 1 :]
         del self.attention[num_tokens + 1 :]
 
 
 class BatchDecoder:
-    """Encodes spectrograms, and decodes them together in a batch of `size` rows. Spare rows are ignored."""
+    """Runs Whisper's encoder on each spectrogram, and then decodes all of them in one batch.
+
+    The batch always has `size` rows. If there are fewer spectrograms, the remaining rows are padding.
+    """
 
     def __init__(self, session: Session, vocabulary: Vocabulary, spectrograms: Sequence[Floats], size: int) -> None:
         self._session, self._vocabulary = session, vocabulary
         self._count, self._size = len(spectrograms), size
         self._audio: list[Any] = []  # the cross-attention keys and values of each layer, (size, heads, frames, d)
-        for row, spectrogram in enumerate(spectrograms):  # one window already has 1,500 frames to work on in parallel
+        # Encode one window at a time. Batching would gain little, because a window already has 1,500 frames.
+        for row, spectrogram in enumerate(spectrograms):
             outputs = session.call("encode", [spectrogram[None]])
             if not self._audio:
                 self._audio = [session.zeros((size, *output.shape[1:]), output) for output in outputs]
@@ -71,6 +77,7 @@ class BatchDecoder:
                 batch[row] = output[0]
         _, heads, num_frames, width = self._audio[0].shape
         self._no_mask = np.zeros((size, num_frames), np.int64)
+        # The self-attention keys and values of each layer, which `_step` fills one position at a time.
         self._cache = [session.zeros((size, heads, vocabulary.max_tokens, width), like) for like in self._audio]
 
     def classify(self, ignored: Sequence[Sequence[range]] = ()) -> tuple[Floats, Floats]:
@@ -88,11 +95,14 @@ class BatchDecoder:
         return np.exp(_log_softmax(languages)), np.exp(_log_softmax(logits)[:, self._vocabulary.no_speech])
 
     def compute_logits(self, tokens: Sequence[int]) -> list[Floats]:
-        """Give every window these tokens, and return the logits (B, vocabulary) after each."""
+        """Feed the same tokens to every window, and return the logits (B, vocabulary) after each token."""
         return [self._step([token] * self._count, position, self._no_mask)[0] for position, token in enumerate(tokens)]
 
     def decode(self, prefixes: Sequence[Sequence[int]], skipped: Collection[int] = ()) -> list[Hypothesis]:
-        """Continue each window's prefix, all of one length, until its text ends. `skipped` rows get no text."""
+        """Greedily generate the text of each window, starting from the window's prefix tokens.
+
+        All prefixes must have the same length. The windows whose index is in `skipped` get an empty hypothesis.
+        """
         vocabulary = self._vocabulary
         end = vocabulary.end
         hypotheses = [Hypothesis() for _ in prefixes]
@@ -149,7 +159,7 @@ class BatchDecoder:
 
 
 def count_repeated_tokens(tokens: Sequence[int]) -> int:
-    """If the tokens end in a loop, return how many follow its first round, and otherwise 0."""
+    """If the tokens end in a looping phrase, return the number of tokens after its first copy. Otherwise return 0."""
     for period in range(1, len(tokens) // MIN_LOOP_COPIES + 1):
         copies = max(MIN_LOOP_COPIES, math.ceil(MIN_LOOP_TOKENS / period))
         length = period * copies

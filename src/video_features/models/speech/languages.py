@@ -5,8 +5,9 @@
     confirmation              [    fr    ]           an encoder pass for each run that seems to differ
     parts        [    en    ][    fr     ][ en  ]
 
-Given one language token, Whisper translates or drops the speech in any other. Screening reuses the window's encoder
-pass, so a recording in one language takes little more time, and is decoded in the same windows.
+Whisper takes one language token per window, and translates or drops speech in any other language. To find such speech,
+each utterance is first screened cheaply, reusing the window's encoder output. Only utterances that seem to be in
+another language are encoded again, for confirmation. A recording in one language thus takes little extra time.
 """
 
 from __future__ import annotations
@@ -23,23 +24,28 @@ from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats
 from .windows import MARGIN, SpeechWindow, find_quietest
 
-# A window keeps its own language, instead of the recording's, if it reaches this probability with this much speech.
+# A window's detected language is trusted if it has at least this probability, and the window has at least this many
+# samples of speech. Other windows use the language of the whole recording.
 CLEAR_WINDOW_PROBABILITY, CLEAR_WINDOW_SPEECH = 0.9, 3 * SAMPLE_RATE
-# Samples of speech. The language of a shorter utterance is a guess, and a longer utterance may have two speakers.
+# The length of an utterance, in samples of speech. A shorter utterance is too short to detect its language reliably,
+# and a longer utterance may have two speakers.
 MIN_UTTERANCE, MAX_UTTERANCE = 3 * SAMPLE_RATE // 2, 5 * SAMPLE_RATE
-SUSPECT_PROBABILITY = 0.25  # of the window's language in screening; less needs a confirmation
-CLEAR_PROBABILITY = 0.8  # of another language in the confirmation
-DOUBTFUL_PROBABILITY = 0.05  # of the window's language in the confirmation; less is reported
+# Utterances are classified again on their own if screening gives the window's language a lower probability than this.
+SUSPECT_PROBABILITY = 0.25
+# The utterances are assigned another language if it reaches this probability.
+CLEAR_PROBABILITY = 0.8
+# If no language is clear and the window's language has a lower probability than this, the user gets a warning.
+DOUBTFUL_PROBABILITY = 0.05
 
 
 @dataclass
 class WindowLanguages:
-    """The result for one window.
+    """The languages that were detected in one window.
 
     Attributes:
-        parts: Consecutive parts with their language tokens. With one language, that is the window itself.
-        doubtful: Parts that are not in the language that they were given, nor clearly in another. Also parts
-            around a change without a pause, whose exact time is unknown.
+        parts: The window split by language, as (part, language token) pairs. A window in one language has one part.
+        doubtful: Parts to warn about. Either their language is unclear, or the language changes within them without a
+            pause, so that the exact time of the change is unknown.
     """
 
     parts: list[tuple[SpeechWindow, int]]
@@ -47,7 +53,10 @@ class WindowLanguages:
 
 
 class LanguageDetector:
-    """Works on batches of `size` rows. A language is an index into `vocabulary.languages` until it is returned."""
+    """Detects the languages in a batch of up to `size` windows.
+
+    Internally, a language is an index into `vocabulary.languages`. The results contain language tokens instead.
+    """
 
     def __init__(
         self, session: Session, vocabulary: Vocabulary, compute_spectrogram: Callable[[Floats], Floats], size: int
@@ -59,7 +68,10 @@ class LanguageDetector:
     def detect(
         self, decoder: BatchDecoder, windows: Sequence[SpeechWindow], probabilities: Floats
     ) -> list[WindowLanguages]:
-        """Return each window's parts by language, given the `decoder` that encoded them and its probabilities."""
+        """Split each window into parts that have one language each.
+
+        `decoder` has already encoded the windows, and `probabilities` (windows, languages) comes from its `classify`.
+        """
         languages = self._choose_window_languages(windows, probabilities)
         utterances = [split_utterances(window) for window in windows]
         screened = _screen(decoder, utterances, probabilities)
@@ -68,27 +80,30 @@ class LanguageDetector:
     def _choose_window_languages(self, windows: Sequence[SpeechWindow], probabilities: Floats) -> list[int]:
         """Give each window its own language if that is clear, and otherwise the recording's language."""
         for window, row in zip(windows, probabilities, strict=True):
-            # One window is the sample that determines the language of the recording.
+            # `window.language` is shared by the windows of a recording, and holds the audio of the window that
+            # determines the recording's language. If this is that window, store its language for the others.
             if window.language is not None and window.language.samples is window.samples:
                 window.language.index = int(row.argmax())
         languages = []
         for window, row in zip(windows, probabilities, strict=True):
-            sample = window.language
+            recording_language = window.language
             is_clear = row.max() >= CLEAR_WINDOW_PROBABILITY and window.num_speech_samples >= CLEAR_WINDOW_SPEECH
-            if sample is None or is_clear:
+            if recording_language is None or is_clear:
                 languages.append(int(row.argmax()))
                 continue
-            if sample.index is None:  # its batch is still running; waiting for it could deadlock
-                sample.index = int(self._classify_alone(sample.samples)[0].argmax())
-            languages.append(sample.index)
+            if recording_language.index is None:
+                # The determining window is in another, unfinished batch. Waiting could deadlock, so classify it here.
+                recording_language.index = int(self._classify_alone(recording_language.samples)[0].argmax())
+            languages.append(recording_language.index)
         return languages
 
     def _divide(
         self, window: SpeechWindow, language: int, utterances: Sequence[range], screened: Floats
     ) -> WindowLanguages:
-        """Divide a window in `language` wherever another language is confirmed.
+        """Split a window whose main language is `language` wherever another language is spoken.
 
-        `screened` has the probabilities (utterances, languages) that select the utterances to classify on their own.
+        `screened` has rough probabilities (utterances, languages). Each run of consecutive utterances that seems to be
+        in another language is classified again on its own, and is split off if the result is clear.
         """
         languages = [language] * len(utterances)
         doubtful = []
@@ -118,9 +133,13 @@ class LanguageDetector:
 
 
 def split_utterances(window: SpeechWindow) -> list[range]:
-    """Return ranges of samples that each have enough speech to detect a language, and probably have one speaker."""
+    """Split a window's speech into utterances, as ranges of samples.
+
+    An utterance should be long enough to detect its language, but short enough to have only one speaker.
+    """
     groups = [[piece] for region in window.regions for piece in _split_long_region(window.samples, region)]
-    while len(groups) > 1:  # merge across the shortest pause beside a group that is too short
+    # Merge groups that are too short with a neighbor, starting with the two that have the shortest pause between them.
+    while len(groups) > 1:
         lengths = [sum(map(len, group)) for group in groups]
         pauses = {
             index: groups[index + 1][0].start - groups[index][-1].stop
@@ -144,23 +163,28 @@ def _split_long_region(samples: Floats, region: range) -> list[range]:
 
 
 def _screen(decoder: BatchDecoder, utterances: Sequence[list[range]], window_probabilities: Floats) -> list[Floats]:
-    """Return each window's probabilities (utterances, languages).
+    """Estimate the language of each utterance, and return probabilities (utterances, languages) for each window.
 
-    Only the other utterances are masked: without the silence and padding to attend to, the decoder guesses.
+    An utterance is classified by hiding the window's other utterances from the decoder. Silence and padding stay
+    visible, because the decoder's predictions are unreliable without them.
     """
     count = max(map(len, utterances))
     if count <= 1:
         return list(window_probabilities[:, None])
     steps = []
     for index in range(count):
-        # A window that has no utterance left is not masked at all, since no frame might remain.
+        # A window with fewer utterances is left unmasked, because masking them all might hide every frame. Its extra
+        # results are dropped below.
         others = [own[:index] + own[index + 1 :] if index < len(own) else [] for own in utterances]
         steps.append(decoder.classify(others)[0])
     return [rows[: len(own)] for rows, own in zip(np.stack(steps, axis=1), utterances, strict=True)]
 
 
 def _find_suspect_runs(screened: Floats, language: int) -> Iterator[range]:
-    """Yield the runs of utterances that seem not to be in a language, divided where they clearly change again."""
+    """Yield the index ranges of consecutive utterances that seem to be in another language than `language`.
+
+    A range is split where its utterances clearly change from one language to another.
+    """
     is_other = (screened.argmax(axis=1) != language).tolist()
     for run in _find_equal_runs(is_other):
         if not is_other[run.start] or screened[run, language].min() >= SUSPECT_PROBABILITY:
@@ -183,7 +207,7 @@ def _find_equal_runs(values: Sequence[int]) -> list[range]:
 
 
 def _crop_to_run(window: SpeechWindow, utterances: Sequence[range], run: range) -> SpeechWindow:
-    """Return the part with some consecutive utterances, and with up to half of the pauses around them."""
+    """Crop the window to the utterances whose indices are in `run`, plus up to half of the pause on each side."""
     start, stop = 0, len(window.samples)
     if run.start > 0:
         before, first = utterances[run.start - 1], utterances[run.start]

@@ -13,7 +13,9 @@ from torch import Tensor, nn
 
 
 class Whisper(nn.Module):
-    """B windows, L decoder layers, H heads of size d, T encoder frames and a cache of P positions.
+    """Whisper's encoder, and its decoder with a key-value cache of fixed size.
+
+    Shapes use B windows, L decoder layers, H heads of size d, T encoder frames and P cache positions.
 
     Args:
         model: A `WhisperForConditionalGeneration`.
@@ -29,7 +31,10 @@ class Whisper(nn.Module):
         self._alignment_heads = alignment_heads
 
     def encode(self, inputs: Sequence[Tensor]) -> list[Tensor]:
-        """[spectrograms (B, bands, 2 T)] → the cross-attention keys and values of each layer, 2 L of (B, H, T, d)."""
+        """Encode [spectrograms (B, bands, 2 T)] into the decoder's cross-attention keys and values.
+
+        Returns one key tensor and one value tensor (B, H, T, d) per decoder layer.
+        """
         states = self.encoder(inputs[0].to(self.output.weight.dtype)).last_hidden_state
         outputs = []
         for layer in self.decoder.layers:
@@ -41,23 +46,23 @@ class Whisper(nn.Module):
         """Decode one token per window.
 
         Args:
-            inputs: The tokens (B,), their position (1,), a mask (B, T) that is 1 for the encoder frames to ignore,
-                the outputs of `encode`, and the self-attention keys and values of earlier tokens, 2 L of
-                (B, H, P, d). Entries from the position on are ignored.
+            inputs: The tokens (B,), their position (1,), a mask (B, T) that is 1 for the encoder frames to ignore, the
+                outputs of `encode`, and the cache. The cache has the self-attention keys and values of earlier tokens,
+                as two tensors (B, H, P, d) per layer. Only its entries before the position are used.
 
         Returns:
             The logits (B, vocabulary), the cross-attention of the alignment heads (B, heads, T), and the self-attention
-            keys and values of these tokens, 2 L of (B, H, 1, d).
+            keys and values of these tokens, as two tensors (B, H, 1, d) per layer.
         """
         tokens, position, mask, *tensors = inputs
         is_masked = mask[:, None, None] > 0
         audio, cache = tensors[: len(tensors) // 2], tensors[len(tensors) // 2 :]
         hidden = (self.decoder.embed_tokens(tokens) + self.decoder.embed_positions.weight[position])[:, None]
         is_unused = torch.arange(cache[0].shape[2], device=tokens.device) >= position
-        entries, scores = [], []
+        new_cache_entries, scores = [], []
         for index, layer in enumerate(self.decoder.layers):
-            pair = slice(2 * index, 2 * index + 2)
-            update, *entry = self._attend_to_text(
+            pair = slice(2 * index, 2 * index + 2)  # this layer's keys and values
+            update, *key_and_value = self._attend_to_text(
                 layer.self_attn, layer.self_attn_layer_norm(hidden), cache[pair], is_unused
             )
             hidden = hidden + update
@@ -66,16 +71,19 @@ class Whisper(nn.Module):
             )
             hidden = hidden + update
             hidden = hidden + layer.fc2(layer.activation_fn(layer.fc1(layer.final_layer_norm(hidden))))
-            entries += entry
+            new_cache_entries += key_and_value
             scores.append(layer_scores)
         alignment = torch.cat([scores[layer].select(1, head) for layer, head in self._alignment_heads], dim=1)
         alignment = alignment.float().softmax(-1)  # word times depend on weights that would underflow in fp16
-        return [self.output(self.decoder.layer_norm(hidden)).squeeze(1), alignment, *entries]
+        return [self.output(self.decoder.layer_norm(hidden)).squeeze(1), alignment, *new_cache_entries]
 
     def _attend_to_text(
         self, attention: Any, hidden: Tensor, cache: Sequence[Tensor], is_unused: Tensor
     ) -> tuple[Tensor, Tensor, Tensor]:
-        """Return the output, and this token's key and value. Appending them here would copy the whole cache."""
+        """Apply self-attention, and return its output and the new token's key and value.
+
+        The caller writes the key and value into the cache, because appending them here would copy the whole cache.
+        """
         keys, values = cache
         query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
         key, value = self._split_heads(attention.k_proj(hidden)), self._split_heads(attention.v_proj(hidden))

@@ -25,22 +25,27 @@ from .words import align_tokens, group_tokens, list_speech_frames, measure_unatt
 
 log = logging.getLogger(__name__)
 
-# The model is often fairly sure of a single invented word, so for brief speech only the no-speech probability counts.
+# Whisper is often confident about a single hallucinated word. So the text of a window with under a second of speech is
+# discarded if its no-speech probability is above this threshold, however confident the text is.
 BRIEF_SPEECH, BRIEF_NO_SPEECH_PROBABILITY = SAMPLE_RATE, 0.75
-MAX_UNATTENDED_SPEECH = 2 * SAMPLE_RATE  # more means that the model skipped words
+# If more than this many samples of speech get no attention from the decoder, it has skipped words.
+MAX_UNATTENDED_SPEECH = 2 * SAMPLE_RATE
 MAX_RETRY_DEPTH = 2
 MIN_RETRY_WINDOW = 4 * SAMPLE_RATE
 
 
 @dataclass(frozen=True)
 class _Task:
-    """A window, the time of its recording's first sample, and its language token if that is already known."""
+    """A window to transcribe.
+
+    `origin` is the time in the video of the recording's first sample. `language` is the language token, if known.
+    """
 
     window: SpeechWindow
     origin: Fraction
     language: int | None
     spectrogram: Floats
-    depth: int = 0  # how often it was halved
+    depth: int = 0  # how many times the original window has been split for a retry
 
     def get_span(self, samples: range, text: str = "", language: str = "") -> EmbeddingSpan:
         """Convert a range of the window's samples to times in the video."""
@@ -53,7 +58,11 @@ class _Task:
 
 @dataclass
 class _Attempt:
-    """A window's words, the times whose language is in doubt, and the parts to transcribe instead, if any."""
+    """The outcome of transcribing a window once.
+
+    `result` has the words, and `doubtful` the time ranges whose language is unclear. If `parts` is not empty, the
+    window must be transcribed again in those parts, whose words then replace `result`.
+    """
 
     result: TimedEmbedding
     doubtful: list[EmbeddingSpan]
@@ -77,7 +86,7 @@ class Transcriber:
     prompt: Sequence[int]
 
     def __call__(self, session: Session, batch: Sequence[tuple[Floats, AdaptiveExcerpt]]) -> list[TimedEmbedding]:
-        tasks: dict[SpeechWindow, _Task] = {}  # without the repeats that pad the batch
+        tasks: dict[SpeechWindow, _Task] = {}  # a batch is padded with repeated windows; transcribe each only once
         for spectrogram, excerpt in batch:
             window = excerpt.context
             origin = excerpt.seconds - Fraction(window.start, SAMPLE_RATE)
@@ -86,7 +95,10 @@ class Transcriber:
         return [results[excerpt.context] for _, excerpt in batch]
 
     def _transcribe(self, session: Session, tasks: Sequence[_Task], size: int) -> list[TimedEmbedding]:
-        """Transcribe any number of windows. A window that fails, or has several languages, is split into parts."""
+        """Transcribe the windows in batches of `size`.
+
+        A window that fails or has several languages is split into parts, which are transcribed recursively.
+        """
         attempts: list[_Attempt] = []
         for start in range(0, len(tasks), size):
             attempts += self._attempt(session, tasks[start : start + size], size)
@@ -103,21 +115,24 @@ class Transcriber:
         return results
 
     def _attempt(self, session: Session, tasks: Sequence[_Task], size: int) -> list[_Attempt]:
-        """Decode one batch, and list the parts to transcribe instead of each window that is mixed or has failed."""
+        """Detect the languages of one batch of windows, and decode each window that has a single language.
+
+        For a window with several languages or a failed text, the result lists the parts to transcribe instead.
+        """
         decoder = BatchDecoder(session, self.vocabulary, [task.spectrogram for task in tasks], size)
         probabilities, no_speech = decoder.classify()
         detected = [WindowLanguages([]) for _ in tasks]
         if self.vocabulary.languages and tasks[0].language is None:
             detector = LanguageDetector(session, self.vocabulary, self.compute_spectrogram, size)
             detected = detector.detect(decoder, [task.window for task in tasks], probabilities)
-            # A task takes the language token of its first part, as only a mixed window has further parts.
+            # Use the language token of each window's first part. Windows with more parts are not decoded here.
             tasks = [replace(task, language=found.parts[0][1]) for task, found in zip(tasks, detected, strict=True)]
         mixed = {row for row, found in enumerate(detected) if len(found.parts) > 1}
         hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=mixed)
         attempts = []
         for row, (task, hypothesis, found) in enumerate(zip(tasks, hypotheses, detected, strict=True)):
             if row in mixed or _is_invented(task.window, hypothesis, float(no_speech[row])):
-                hypothesis = Hypothesis(is_complete=True)
+                hypothesis = Hypothesis(is_complete=True)  # an empty text
             attempts.append(self._review(task, hypothesis, found))
         return attempts
 
@@ -136,7 +151,7 @@ class Transcriber:
         return attempt
 
     def _build_prefix(self, language: int | None) -> list[int]:
-        """Return the tokens that precede the text: the prompt, the start, the language and task, and no timestamps."""
+        """Return the tokens before the text: the prompt, then the start, language, task and no-timestamps tokens."""
         vocabulary = self.vocabulary
         prompt = [vocabulary.previous, *self.prompt] if self.prompt else []
         task_token = vocabulary.translate if self.translate else vocabulary.transcribe
@@ -144,11 +159,15 @@ class Transcriber:
         return [*prompt, vocabulary.start, *task, vocabulary.no_timestamps]
 
     def _should_retry(self, window: SpeechWindow, hypothesis: Hypothesis, depth: int) -> bool:
-        """Whether the text loops, is cut off, or skips speech. A translation need not follow the speech closely."""
+        """Return whether to split the window and try again, because its text loops, is cut off, or skips speech.
+
+        Translations are not checked for skipped speech, because they need not follow the audio closely.
+        """
         if len(window.samples) < MIN_RETRY_WINDOW:
             return False
         if not hypothesis.is_complete:
-            # A sentence that really is repeated looks like a loop, until the pauses have separated its copies.
+            # A speaker who really repeats a sentence looks like a decoding loop. So keep splitting beyond the depth
+            # limit while the window has pauses, until each repetition is in its own window.
             return depth < MAX_RETRY_DEPTH or len(window.regions) > 1
         if depth >= MAX_RETRY_DEPTH or self.translate or not hypothesis.tokens:
             return False
@@ -162,7 +181,8 @@ class Transcriber:
         """Group the tokens into words, and return the time span and the probability of each."""
         window = task.window
         frames = list_speech_frames(window.regions)
-        hypothesis.truncate(max(0, len(frames) - 1))  # nobody says more than one token per frame
+        # The alignment needs at least one encoder frame (20 ms) for each token, and one for the end token.
+        hypothesis.truncate(max(0, len(frames) - 1))
         words = group_tokens([self.vocabulary.get_bytes(token) for token in hypothesis.tokens])
         token_frames = align_tokens(np.stack(hypothesis.attention), frames) if words else []
         word_frames = [[token_frames[index] for index in word.tokens] for word in words]
@@ -197,7 +217,10 @@ def _warn_doubtful_language(span: EmbeddingSpan, result: TimedEmbedding) -> None
 
 
 def _warn_incomplete(result: TimedEmbedding) -> None:
-    """The warning quotes the text in place of the video's name, which is unknown here because a batch spans videos."""
+    """Warn that words may be missing from a window's text.
+
+    The warning quotes the text, because the video's name is not known here: a batch mixes windows of several videos.
+    """
     text = "".join(step.text for step in result.steps).strip()
     log.warning(
         "speech: Whisper's text for %.1f-%.1f s loops or does not end, so words may be missing from %s",
@@ -208,7 +231,7 @@ def _warn_incomplete(result: TimedEmbedding) -> None:
 
 
 def _is_invented(window: SpeechWindow, hypothesis: Hypothesis, no_speech_probability: float) -> bool:
-    """Whether the detector mistook something else for speech."""
+    """Return whether the text is probably hallucinated, because voice activity detection took noise for speech."""
     if window.num_speech_samples < BRIEF_SPEECH and no_speech_probability > BRIEF_NO_SPEECH_PROBABILITY:
         return True
     is_unsure = float(np.mean(hypothesis.log_probabilities)) < MIN_LOG_PROBABILITY

@@ -29,7 +29,8 @@ class Vocabulary:
     """The tokens of a checkpoint.
 
     Attributes:
-        pieces: The bytes of each text token, decoded as Latin-1. The special tokens follow them, `end` first.
+        pieces: The bytes of each text token, decoded as Latin-1, by token ID. Special tokens have higher IDs, of which
+            `end` is the lowest.
         languages: The token of each language, by code. Empty for an English-only model.
         suppressed: Text tokens that are never generated, such as the brackets of annotations like "[music]".
         max_tokens: The length of the decoder's context.
@@ -75,7 +76,7 @@ class TaskDefaults:
     Attributes:
         language: A code or an English name.
         task: "transcribe" or "translate".
-        forced_tokens: The tokens of `forced_decoder_ids`, the older way to declare both.
+        forced_tokens: The tokens in `forced_decoder_ids`, with which older checkpoints declare language and task.
         forced_by: The config file that declares `forced_decoder_ids`.
         is_distilled: Whether the decoder was reduced to two layers, as by Distil-Whisper.
     """
@@ -93,8 +94,8 @@ def choose_task(
 ) -> tuple[int | None, bool]:
     """Return the language token, or None to detect it, and whether to translate.
 
-    As in transformers, the settings override the generation config's `language` and `task`, and `forced_decoder_ids`
-    counts only if none of the four is set.
+    As in transformers, the arguments `language` and `translate` override the `language` and `task` of the generation
+    config. `forced_decoder_ids` is used only if neither the arguments nor these two config keys are set.
 
     Raises:
         SettingsError: The model is English-only, and the settings need another language.
@@ -116,7 +117,8 @@ def choose_task(
 def _read_forced_task(vocabulary: Vocabulary, defaults: TaskDefaults, model: str) -> tuple[int | None, bool]:
     """Return the language token in `forced_decoder_ids`, if there is any, and whether these IDs select translation."""
     token = next((token for token in defaults.forced_tokens if token in vocabulary.languages.values()), None)
-    if token is not None and defaults.forced_by == CONFIG_FILE:  # often inherited from OpenAI, who set English
+    # Fine-tuned checkpoints often copy OpenAI's config.json, which forces English, so the language may be unintended.
+    if token is not None and defaults.forced_by == CONFIG_FILE:
         cause = f"{model}: forced_decoder_ids in {CONFIG_FILE} sets the language to {vocabulary.get_language(token)}"
         log.warning(to_message(cause, hints=[Hint("for another language, pass {language}")]))
     return token, vocabulary.translate in defaults.forced_tokens
@@ -135,7 +137,10 @@ def _resolve_declared_language(vocabulary: Vocabulary, defaults: TaskDefaults, m
 
 
 def _is_english_only(vocabulary: Vocabulary, defaults: TaskDefaults, model: str) -> bool:
-    """Distil-Whisper keeps the language tokens of its teacher, but writes English whichever it is given."""
+    """Return whether the model can only transcribe English.
+
+    This includes Distil-Whisper, which has all language tokens but writes English regardless of the token.
+    """
     if not vocabulary.languages or not defaults.is_multilingual or model.startswith(DISTIL_WHISPER_PREFIX):
         return True
     declares_english = (defaults.language or "").lower() in ("en", "english")
@@ -143,13 +148,17 @@ def _is_english_only(vocabulary: Vocabulary, defaults: TaskDefaults, model: str)
 
 
 def get_architecture(checkpoint: TransformersCheckpoint) -> str:
-    """Return the name of the class that saved the checkpoint. See `checkpoint.inspect`."""
+    """Return the name of the transformers class that saved the checkpoint."""
     config = checkpoint.load_config()
     return str((config.architectures or [config.model_type])[0])
 
 
 def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
-    """Return `Vocabulary` and `TaskDefaults` as fields, the spectrogram, and the alignment heads."""
+    """Read the checkpoint's spectrogram options, alignment heads, vocabulary and default task, as JSON values.
+
+    Alignment heads are the cross-attention heads from which word times are computed. If the checkpoint lists no valid
+    alignment heads, all heads in the upper half of the decoder are used.
+    """
     config = checkpoint.load_config()
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
     needs = f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz"
@@ -224,6 +233,7 @@ def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[
             f"{checkpoint.folder}: the tokenizer lacks <|{missing[0]}|>; copy all tokenizer files from the checkpoint "
             "that this one is derived from"
         )
+    # Byte-level BPE spells each byte as a printable character. Map these characters back to their bytes.
     to_latin1 = {ord(character): byte for byte, character in bytes_to_unicode().items()}
     tokens = tokenizer.convert_ids_to_tokens(list(range(ids["<|endoftext|>"])))
     codes = LANGUAGES if config.vocab_size >= MULTILINGUAL_VOCABULARY_SIZE else ()
@@ -237,7 +247,7 @@ def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[
 
 
 def tokenize_prompt(checkpoint: TransformersCheckpoint, prompt: str) -> list[int]:
-    """Return the text tokens of a prompt. See `checkpoint.inspect`."""
+    """Return the token IDs of a prompt. Anything that looks like a special token is encoded as plain text."""
     tokenizer = _load_tokenizer(checkpoint)
     return list(tokenizer.encode(f" {prompt.strip()}", add_special_tokens=False, split_special_tokens=True))
 

@@ -1,7 +1,7 @@
 """Silero VAD (https://github.com/snakers4/silero-vad) in NumPy, and the speech regions that its output implies.
 
-The model is too small to gain from a runtime, and its state makes it sequential, so it runs in the decoding thread.
-The package `silero_vad` is never imported: that would import PyTorch, and limit it to one thread.
+The model is tiny and recurrent, so it would gain nothing from PyTorch or OpenVINO. It runs in the thread that decodes
+the audio. The package `silero_vad` is never imported, because it imports PyTorch and limits PyTorch to one thread.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ...weights import unreadable_checkpoint_error
 Floats = npt.NDArray[np.float32]
 
 SAMPLE_RATE = 16_000
-FRAME = 512  # samples per probability
+FRAME = 512  # the model outputs one speech probability for each frame of this many samples
 CONTEXT = 64  # samples before a frame that the model also sees
 FFT_SIZE, FFT_HOP = 256, 128
 HIDDEN = 128
@@ -65,7 +65,10 @@ class VoiceActivityDetector:
         self._is_speech = False
 
     def detect(self, samples: Floats) -> list[bool]:
-        """Return whether each of the next frames is speech. Between the two thresholds, the last decision holds."""
+        """Return whether each frame of the next samples is speech.
+
+        Speech starts when its probability reaches `START_THRESHOLD`, and ends when it falls below `END_THRESHOLD`.
+        """
         decisions = []
         for probability in self.compute_probabilities(samples).tolist():
             self._is_speech = probability >= (END_THRESHOLD if self._is_speech else START_THRESHOLD)
@@ -108,7 +111,8 @@ class VoiceActivityDetector:
 def _convolve(inputs: Floats, kernel: Floats, stride: int) -> Floats:
     """Inputs (n, T, in) and a kernel (out, in, size) → (n, T', out)"""
     patches = sliding_window_view(inputs, kernel.shape[-1], axis=1)[:, ::stride]
-    # One small product per frame: for a large one, BLAS would start threads, which then spin on Whisper's cores.
+    # Compute one small matrix product per frame. For a single large product, BLAS would start threads that compete with
+    # Whisper for the CPU.
     matrix = np.ascontiguousarray(kernel.reshape(len(kernel), -1).T)
     return np.ascontiguousarray(patches).reshape(*patches.shape[:2], -1) @ matrix
 
