@@ -1,6 +1,9 @@
 """Models that no installed package registers: a Python file, a plug-in class, or a PyTorch module.
 
-Each becomes a `ModelFamily`, which a `CustomFeature` carries wherever the name of a feature goes. Only `arguments.py`
-creates one, from what the user has passed. Text from an output folder, a config file or a recipe stays a plain string,
-so it cannot make a command run a file.
+Each such model is wrapped in a `CustomFeature`, a feature name that also holds the model's `ModelFamily`. Custom
+features are created only through `arguments.py`, from arguments that the user has passed directly. A name read from an
+output folder, a config file or a recipe stays a plain string, so it can never cause a Python file to be run.
+
+Two values detect that a user's model has changed between runs. Its digest is a hash of its code and data. Its signature
+records what it computes for generated test inputs; running that test is called probing.
 """

@@ -32,7 +32,8 @@ class _Normalize(FeatureSettings):
 @shared_settings
 @dataclass(frozen=True, kw_only=True)
 class _FirstClip(FirstClipSettings):
-    # Declared again, so that in `i3d,mine.py --first-clip` it still means only I3D: see `is_recent`.
+    # Redeclared so that `is_recent` treats it as a newly added setting. In an existing command such as `i3d,mine.py
+    # --first-clip`, the option then still applies only to I3D.
     first_clip: bool = processing_setting(False, "Extract only the first clip of each video.", group=Group.CLIPS)
 
 
@@ -52,7 +53,10 @@ class _WithoutSubclassHooks:
 
 
 def add_settings(family: type[ModelFamily]) -> type[ModelFamily]:
-    """Return a subclass with the settings whose names the family does not use itself."""
+    """Return a subclass of a user's family that also has the settings `normalize`, `first_clip` and `tail`.
+
+    A setting is added only if it suits the kind of model, and the family has not defined that name itself.
+    """
     if not issubclass(family, FrameModel | ClipModel | AudioModel):
         return family
     own = family.Settings
@@ -66,7 +70,7 @@ def add_settings(family: type[ModelFamily]) -> type[ModelFamily]:
     settings = type("Settings", (own, *added), {"__module__": family.__module__})
     dataclass(frozen=True, kw_only=True)(settings)
     namespace = {"__module__": family.__module__, "__doc__": family.__doc__, "Settings": settings}
-    # The user's base class or metaclass may register each subclass, or require class keywords, so neither is called.
+    # Bypass the user's metaclass and `__init_subclass__`, which may register each subclass or require class keywords.
     subclass = ABCMeta.__new__(type(family), family.__name__, (_WithoutSubclassHooks, family), namespace)
     return cast("type[ModelFamily]", subclass)
 

@@ -19,11 +19,11 @@ from .base import CustomFeature
 from .model_file import is_model_file, open_model_file
 
 DEFAULT_MODULE_NAME = "module"
-MODULE_KEYWORDS = ("name", "transform")  # these describe a module, and are not settings
+MODULE_KEYWORDS = ("name", "transform")  # keyword arguments that accompany an `nn.Module`, and are not settings
 
 
 def open_feature(argument: str) -> str:
-    """Return the feature of a model file. Any other name is returned as it is."""
+    """If the argument names a Python file, run it and return its `CustomFeature`. Otherwise return the argument."""
     if not is_model_file(argument):
         return argument
     feature = open_model_file(argument)
@@ -37,7 +37,11 @@ def open_features(argument: str) -> list[str]:
 
 
 def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str], dict[str, Any]]:
-    """Return the features of the Python API's argument, and the keywords that are settings."""
+    """Convert the models given to the Python API to features, and return them with the remaining settings.
+
+    `models` is a name, a file, a class, an `nn.Module`, or a list of these. For an `nn.Module`, the `keywords` "name"
+    and "transform" are consumed.
+    """
     settings = dict(keywords)
     if isinstance(models, str):
         return open_features(models), settings
@@ -51,7 +55,8 @@ def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str],
         else:
             feature = _open_class_or_file(model)
         if isinstance(feature, CustomFeature) and not feature.file and "runtime" not in settings:
-            # A model in memory changes too often for a conversion to pay off, and may not be traceable.
+            # Run a model in memory with PyTorch by default. It changes too often for a conversion to OpenVINO to pay
+            # off, and may not be traceable.
             settings = {f"{feature}.runtime": "torch", **settings}
         features.append(feature)
     return registry.split(features), settings
@@ -72,7 +77,8 @@ def _open_class_or_file(model: Any) -> Any:
 
 
 def _is_module(value: object) -> bool:
-    module_class = getattr(sys.modules.get("torch.nn"), "Module", None)  # whoever has a module has imported PyTorch
+    # Avoid importing PyTorch. If it has not been imported yet, the value cannot be an `nn.Module`.
+    module_class = getattr(sys.modules.get("torch.nn"), "Module", None)
     return module_class is not None and isinstance(value, module_class)
 
 
@@ -106,13 +112,17 @@ def _open_class(cls: type) -> str:
     if name in registry.names() and registry.family(name) is cls:
         return name
     _check_name(name, cls.__name__)
-    adapt_legacy_constructor(cls)  # changes the class, so it comes before the digest
+    adapt_legacy_constructor(cls)  # this modifies the class, so it must happen before the class is hashed
     digest, identity = identify_model(cls, {key: item for key, item in vars(cls).items() if not key.startswith("_")})
     return CustomFeature(name, lambda: cls, digest, identity=identity)
 
 
 def _check_name(name: object, model: str) -> None:
-    """The name becomes a folder and an array's key, and names the model that embeds search queries."""
+    """Raise SettingsError unless `name` is a valid and unused name for a user's model.
+
+    The name is used as a folder name and as an array's key. It must not be the name of a built-in model, because a
+    search would then embed its queries with that built-in model.
+    """
     from ...extraction.layers.selected_streams import RESERVED_KEYS  # keeps --help fast
 
     if not isinstance(name, str) or not re.fullmatch(r"\w[\w-]*", name):

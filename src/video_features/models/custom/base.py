@@ -27,15 +27,17 @@ FamilyLoader = Callable[[], "type[ModelFamily]"]
 
 @dataclass
 class ModelIdentity:
-    """What identifies a user's model besides its digest. It is sent to worker processes with the model.
+    """Details with which a change in a user's model is detected and explained. Workers get them with the model.
 
     Attributes:
         parts: The digest of each tensor and attribute, or for a model file, of each source file, by name.
-        constants: See `ModelSignature`.
-        signatures: What the first process that probed the model has found, by stream and settings.
-        containers: The mutable objects that the digest covers, for `noting_writes`. They stay in this process.
-        digest_without_paths, tensors: See `CodeMetadata`.
-        rehash: For a class, returns the digest that it has now. It stays in this process.
+        constants: A digest of the constant tensors inside TorchScript graphs, or "" if there are none.
+        signatures: The model's results on test inputs, by stream and settings, from the first process that ran it.
+        containers: The dictionaries, lists, closure cells and classes that were hashed. `noting_writes` watches them
+            for changes during a forward pass. They are not sent to workers.
+        digest_without_paths: The model's digest with file paths ignored, or "" if that makes no difference.
+        tensors: For a model given as a class, a digest of the weights of the PyTorch modules that it refers to.
+        rehash: For a model given as a class, computes the digest of its current state. It is not sent to workers.
     """
 
     parts: dict[str, str] = field(default_factory=dict)
@@ -48,11 +50,15 @@ class ModelIdentity:
 
 
 class CustomFeature(str):
-    """A feature name that brings its own family. Nothing is registered, so two models may have the same name.
+    """The name of a user's own model, as a string that also holds the model's family.
+
+    The name is not registered anywhere, so two different models may have the same name.
 
     Attributes:
-        load_family: Returns the family. A worker calls it on first use, when it can report an error.
-        digest: Changes with the model's code. It is saved with the outputs, and identifies converted models.
+        load_family: Returns the family. A worker calls it on first use, because an error during unpickling could not be
+            reported.
+        digest: A hash of the model's code. It is saved with the outputs, and is part of the key under which the
+            converted model is cached.
         file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
     """
 
@@ -98,7 +104,7 @@ def _unpickle_family(pickled_loader: bytes) -> type[ModelFamily]:
 
 @dataclass(frozen=True)
 class PackedSettings:
-    """The settings of a custom feature on their way to a worker, which cannot import their class."""
+    """The settings of a user's model as plain values, because a worker process cannot import their class."""
 
     values: dict[str, Any]
 

@@ -1,4 +1,8 @@
-"""Ties the outputs and conversions of a user's model, which has no package version, to its code and its results."""
+"""Records which version of a user's model has computed an output, so that changes to the model are detected.
+
+Such a model has no package version. It is identified by a digest of its code, and by a signature: its results on
+generated test inputs.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +28,17 @@ log = logging.getLogger(__name__)
 
 
 def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
-    """Return the extractor with `vf_tracked`, which records the model's code, time steps and declared files."""
+    """Return the extractor with the metadata that identifies a user's model in saved outputs.
+
+    The metadata has hashes of the model's code and of the files that it declares, and the sizes of its windows.
+    """
     identity = feature.identity
+    # The hashes of the model's single tensors and attributes are saved only once: in a signature, if there is any.
     signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
-    paths_count = any(map(_is_unchecked_module, extractor.streams))
+    must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
     code = CodeMetadata(
         digest=feature.digest,
-        digest_without_paths="" if paths_count else identity.digest_without_paths,
+        digest_without_paths="" if must_compare_paths else identity.digest_without_paths,
         tensors=identity.tensors,
         time_steps=_describe_time_steps(extractor),
         part_hashes="" if signatures_have_parts else hash_parts(identity.parts),
@@ -41,13 +49,19 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
 
 
 def _is_unchecked_module(stream: Stream) -> bool:
-    """Return whether a module has no repeatable results, so that only its paths reveal which files it reads."""
+    """Return whether the stream runs an `nn.Module` whose results on test inputs cannot be compared between runs.
+
+    For such a module, a changed path is the only sign that it now reads a different file.
+    """
     signature = stream.vf_model_slot.signature
     return isinstance(stream.weights, WeightsInMemory) and (signature is None or not signature.samples)
 
 
 def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
-    """Return the sizes of the model's windows. They may come from a config file, which no digest covers."""
+    """Return the lengths and strides of the model's input windows.
+
+    They are saved separately, because the model may read them from a config file that the code's digest misses.
+    """
     sizes: dict[str, float] = {}
     audio = extractor.audio
     if audio is not None:
@@ -62,7 +76,10 @@ def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
 
 
 def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) -> dict[str, WeightsMetadata]:
-    """For a model that uses all entries of its `weights`, describe the local entries that we do not load for it."""
+    """Return the metadata of the local checkpoints that a model lists in `weights` but loads by itself.
+
+    This applies only to a model that uses all entries of `weights` together (`selects_model = False`).
+    """
     family = feature.family
     if family.selects_model:
         return {}
@@ -77,7 +94,7 @@ def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) ->
 
 
 def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
-    """Return `file DIGEST` for each recorded setting whose value is the `Path` of a file."""
+    """Return {setting name: "file <hash of its contents>"} for each saved setting that is the `Path` of a file."""
     digests = {}
     for name, recorded in get_recorded_settings(extractor.settings).items():
         if isinstance(getattr(extractor.settings, name), Path) and Path(recorded).is_file():
@@ -88,7 +105,7 @@ def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
 def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
     """Mark the streams as the user's own, and add the digest of the user's code to their configuration."""
 
-    @cache  # several streams may share their input
+    @cache  # several streams may read from the same input stream (`over`), which must remain one object
     def tie(stream: Stream) -> Stream:
         over = None if stream.over is None else tie(stream.over)
         stream.vf_model_slot.is_custom = True
@@ -98,7 +115,11 @@ def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
 
 
 def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
-    """Give each probed stream its signature. In a worker, also check it against the parent process's signature."""
+    """Store each stream's signature, which records the model's results on test inputs.
+
+    A worker process builds the model again, so its signature is compared with the parent process's signature. A
+    mismatch raises SettingsError for an `nn.Module`, and logs a warning for a class or a file.
+    """
     identity = feature.identity
     for stream in extractor.streams:
         slot = stream.vf_model_slot
@@ -111,9 +132,10 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
             part_names=tuple(identity.parts),
         )
         key = json.dumps([stream.key, get_recorded_settings(extractor.settings)], default=str)
-        first = identity.signatures.setdefault(key, slot.signature)
-        if slot.signature.agrees_with(first) and _agrees_on_cpu(stream, identity, key):
-            slot.signature = first  # so that all processes share their conversions, despite rounding
+        parent_signature = identity.signatures.setdefault(key, slot.signature)  # in the parent, this is its own
+        if slot.signature.agrees_with(parent_signature) and _agrees_on_cpu(stream, identity, key):
+            # The two may differ by rounding. Use the same signature, so that all processes share one converted model.
+            slot.signature = parent_signature
             continue
         message = to_message(
             f"{stream.model} gives other results when it is built again, as in a worker process",
@@ -125,14 +147,17 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         if isinstance(stream.weights, WeightsInMemory):
             raise SettingsError(message)
         log.warning(message)  # a class may have random weights on purpose
-        if not slot.probe.test_result.is_deterministic:  # a worker lacks the program's seed
-            slot.signature = first  # the next run compares its own signature with the saved signature
+        if not slot.probe.test_result.is_deterministic:
+            # A worker lacks the random seed of the user's program. Save the parent's signature, which is the
+            # signature that the next run can reproduce.
+            slot.signature = parent_signature
 
 
 def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
-    """Compare a worker's module with the user's original, if the parent process could not probe it on the GPU.
+    """Return False if a worker's copy of an `nn.Module` gives other results on the CPU than the user's original.
 
-    The parent calls this first, and stores the original's results on the CPU in `identity`.
+    The check is needed only if the parent process has left the test on the GPU to a worker, so that the original has
+    not been run. The parent calls this function first, which stores the original's results in `identity`.
     """
     probe = stream.vf_model_slot.probe
     assert probe is not None

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
 
-# Python imports a module once, so this process keeps running the version of a file that it saw first.
+# The digest of each user module when it was imported. Python imports a module once, so later edits have no effect.
 _imported_digests: dict[Path, str] = {}
 
 
@@ -42,7 +42,7 @@ def is_model_file(name: str) -> bool:
 
 
 def check_not_a_model_file(name: str) -> None:
-    """Raise SettingsError if a name that is not the user's own argument asks for a Python file to be run."""
+    """Raise SettingsError if `name` is a Python file. Names from config files and recipes must not run code."""
     if is_model_file(name):
         raise SettingsError(
             f"{name} is not run, because a config file or recipe cannot choose a Python file",
@@ -54,7 +54,10 @@ def check_not_a_model_file(name: str) -> None:
 
 
 def open_model_file(argument: str) -> CustomFeature:
-    """Run a file, and return its feature. Raises SettingsError if the file fails, or its model is ambiguous."""
+    """Run the file in `model.py` or `model.py:Name`, and return the model that it defines.
+
+    Raises SettingsError if running the file fails, or if it is unclear which of its classes is meant.
+    """
     match = FILE_ARGUMENT.fullmatch(argument)
     assert match is not None
     path = Path(os.path.realpath(os.path.expanduser(match["path"])))  # noqa: PTH111  # keeps an unknown `~user`
@@ -73,7 +76,9 @@ def open_model_file(argument: str) -> CustomFeature:
 
 @dataclass(frozen=True)
 class ModelFile:
-    """A file as it was when the run began. Workers run this source, even if the file is edited or out of their reach.
+    """The source of a model file, as it was when the run began.
+
+    Workers execute this copy, so it does not matter if the file is edited later or is missing on their machine.
 
     Attributes:
         imports: The digests of the user's own modules that the file imports.
@@ -99,9 +104,12 @@ class ModelFile:
 def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
     """Execute a model file. Return its module, and the folders from which it may import the user's own code."""
     if _find_imports(path, source, [path.parent]):
-        sys.path.insert(0, str(path.parent))  # as for a script. It stays, because methods may import later
+        # The file imports modules beside it, so search its folder first, as Python does for a script. The entry is
+        # never removed, because the model's methods may import more modules later.
+        sys.path.insert(0, str(path.parent))
     elif str(path.parent) not in sys.path:
-        sys.path.append(str(path.parent))  # for pickle and importlib. It comes last, or `timm.py` would hide timm
+        # pickle and importlib may still need the folder. Search it last, or a user's `timm.py` would hide timm.
+        sys.path.append(str(path.parent))
     module = ModuleType(f"_model_file_{short_hash(repr((str(path), source)))}")
     module.__file__ = str(path)
     sys.modules[module.__name__] = module  # dataclasses look their module up
@@ -121,7 +129,7 @@ def _list_user_folders() -> list[Path]:
 
 
 def hash_module_files(name: str) -> list[str]:
-    """Return the digests of the user's own files that importing a module runs. A library has none."""
+    """Return the digests of a user's module and of the user's modules that it imports, or [] for a library."""
     files = _find_imports(None, f"import {name}".encode(), _list_user_folders())
     digests = []
     for module_name, file in files.items():
@@ -129,7 +137,8 @@ def hash_module_files(name: str) -> list[str]:
         if runs_older_code(module_name, file):
             hint = "reload it with importlib.reload, or restart Python"
             log.warning(to_message(f"{file} has changed since it was imported, so its old code runs", hints=[hint]))
-            digest = f"before {digest}"  # the outputs must not pass for the outputs of the new code
+            # Alter the digest, so that outputs of the old code are not mistaken for outputs of the edited file.
+            digest = f"before {digest}"
         digests.append(digest)
     return sorted(digests)
 
@@ -148,7 +157,8 @@ def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
         raise SettingsError(
             f"{file} defines no model", hints=["add a subclass of FrameModel, ClipModel, AudioModel or VideoModel"]
         )
-    # Incomplete classes are shared bases. If no class is complete, later errors report what is missing.
+    # A class that is abstract or has no `name` is probably a base class of the models, so skip it. If all classes are
+    # incomplete, keep them, so that a later error can say what is missing.
     complete = [name for name in defined if _is_complete(families[name])]
     candidates = complete or defined
     matches = candidates
@@ -174,17 +184,21 @@ def _is_complete(family: type[ModelFamily]) -> bool:
 
 
 def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> dict[str, str]:
-    """Return the digests of a file's imports, by relative path. Raises SettingsError if other code would run."""
+    """Return {relative path: digest} of the user's modules that a model file imports.
+
+    Raises SettingsError if Python has already imported another file under the same name, or an older version of the
+    file, because the digest would then not describe the code that runs.
+    """
     digests = {}
     for name, file in _find_imports(path, source, folders).items():
         digest = _hash_file(file)
-        imported = getattr(sys.modules.get(name), "__file__", None)
-        if imported is None:
+        imported_file = getattr(sys.modules.get(name), "__file__", None)
+        if imported_file is None:  # not imported yet, so the current version will run
             _imported_digests[file] = digest
-        elif is_library_path(imported):
-            log.debug("%s is hidden by %s", file, imported)
-        elif Path(imported).resolve() != file.resolve():
-            cause = f"{path} imports {file}, but {imported} is already imported as {name}"
+        elif is_library_path(imported_file):
+            log.debug("%s is hidden by %s", file, imported_file)
+        elif Path(imported_file).resolve() != file.resolve():
+            cause = f"{path} imports {file}, but {imported_file} is already imported as {name}"
             raise SettingsError(cause, hints=["rename one of them, or use separate processes"])
         elif _imported_digests.setdefault(file, digest) != digest or runs_older_code(name, file):
             raise SettingsError(f"{file} has changed since it was imported", hints=["restart Python"])
@@ -194,9 +208,10 @@ def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> dict[st
 
 
 def _find_imports(path: Path | None, source: bytes, folders: Sequence[Path]) -> dict[str, Path]:
-    """Return the modules in `folders` that a file imports, directly or not, by name.
+    """Return {module name: file} of the modules in `folders` that `source` imports, directly or indirectly.
 
-    This parses the source, because the imports inside `build_model` do not run once the model is converted.
+    The source is parsed instead of watching which imports run. Imports inside `build_model` would otherwise be missed,
+    because that method is not called when a converted model is cached.
     """
     found: dict[str, Path] = {}
     seen = set()
@@ -207,7 +222,7 @@ def _find_imports(path: Path | None, source: bytes, folders: Sequence[Path]) -> 
             continue
         seen.add(name)
         parent = name.rpartition(".")[0]
-        pending.append(parent)
+        pending.append(parent)  # importing `a.b` also imports `a`
         file = _find_module(name, folders)
         if file is not None and file != path and not is_library_path(file):
             found[name] = file

@@ -21,12 +21,13 @@ from torch.utils.hooks import RemovableHandle
 from .base import is_library_path
 from .object_digest import iter_instructions
 
-Copies = dict[int, Any]  # by the id of the original, as in the memo of `deepcopy`
+Copies = dict[int, Any]  # {id of an original object: its copy}, like the memo of `deepcopy`
 
 
 def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
     """Return a copy whose hooks and replaced methods refer to the copy."""
-    # `deepcopy` would take as much GPU memory again, and rejects computed tensors, such as `weight_norm`'s weights.
+    # Copy the tensors first, so that `deepcopy` reuses these copies. By itself, it would double the GPU memory in use,
+    # and would reject computed tensors, such as the weights of `weight_norm`.
     copies: Copies = {}
     for parameter in module.parameters():
         copies[id(parameter)] = nn.Parameter(copy_tensor(parameter), requires_grad=False)
@@ -50,7 +51,9 @@ def register_in_process(module: nn.Module) -> None:
     for submodule in module.modules():
         for hook_id in (*submodule._forward_hooks, *submodule._forward_pre_hooks):
             RemovableHandle.next_id = max(RemovableHandle.next_id, hook_id + 1)  # or a new hook would reuse this ID
-        if pretrained is not None and isinstance(submodule, pretrained):  # registers where its hidden states are
+        # transformers' constructor registers, per class, which submodules return hidden states. Run it on a throwaway
+        # instance for that side effect.
+        if pretrained is not None and isinstance(submodule, pretrained):
             pretrained.__init__(object.__new__(type(submodule)), copy.deepcopy(submodule.config))
 
 
@@ -65,11 +68,15 @@ def _iter_tensors(values: Iterable[object]) -> Iterator[Tensor]:
 
 
 def _rebind(value: Any, copies: Copies) -> Any:
-    """Return the counterpart of a value in the copy. That is the value itself if it refers to nothing copied."""
+    """Return a version of `value` that refers to the objects in `copies` instead of their originals.
+
+    Functions, methods, partials and closure cells are rebuilt as needed. A value that refers to no copied object is
+    returned unchanged.
+    """
     if id(value) in copies:
         return copies[id(value)]
     if isinstance(value, FunctionType):
-        copies[id(value)] = value  # it may refer to itself
+        copies[id(value)] = value  # a placeholder that ends the recursion if the function refers to itself
         copies[id(value)] = _rebind_function(value, copies)
         return copies[id(value)]
     if isinstance(value, MethodType):
@@ -89,7 +96,7 @@ def _rebind(value: Any, copies: Copies) -> Any:
 
 
 def _rebind_all(values: Iterable[Any], copies: Copies) -> tuple[Any, ...]:
-    """Return the counterparts of all values, or an empty tuple if none differs."""
+    """Apply `_rebind` to each value. Return an empty tuple if that changes none of them."""
     pairs = [(value, _rebind(value, copies)) for value in values]
     if all(old is new for old, new in pairs):
         return ()

@@ -1,4 +1,7 @@
-"""Which paths in a model in memory are no part of it. A rule returns a path's replacement, or the path itself."""
+"""Rules for ignoring file paths when hashing a user's model, so that moving its files does not change the hash.
+
+A rule maps a path that should be ignored to a placeholder, and returns any other value unchanged.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,25 @@ ANY_PATH = "<path>"
 
 
 def ignore_all_paths(value: str | PurePath) -> str | PurePath:
-    """The rule for a PyTorch module: its weights are in memory, and its signature covers what else it reads."""
+    """Replace anything that looks like a file path with a placeholder.
+
+    This is safe for an `nn.Module`. Its weights are hashed from memory, and a change in any other file that it reads
+    shows in its results on test inputs.
+    """
     if isinstance(value, PurePath):
         return ANY_PATH
-    may_be_path = any(character in value.strip("./\\") for character in "./\\")  # unlike "mean" or "/"
+    # A path has a dot or a separator in its middle. This excludes strings such as "mean" and "/".
+    may_be_path = any(character in value.strip("./\\") for character in "./\\")
     if may_be_path and (PurePath(value).is_absolute() or os.path.exists(value)):  # noqa: PTH110 (Path.exists may raise)
         return ANY_PATH
     return value
 
 
 def create_class_rule(cls: type) -> PathRule:
-    """Return a rule that ignores where a class's declared checkpoints and its own folder are.
+    """Return a rule that replaces the paths in a class's `weights`, and its source folder, with placeholders.
 
-    Any other path still counts: it may be all that distinguishes two checkpoints that the class opens itself.
+    Other paths are still hashed. If the class opens a checkpoint by itself, the path may be the only sign of which
+    checkpoint it uses.
     """
     checkpoints = {str(weights.path): name for name, weights in list_local_checkpoints(cls).items()}
     folder = _find_folder(cls)

@@ -24,10 +24,13 @@ def pickle_model(model: object) -> bytes:
 class _ModelPickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, file: io.BytesIO) -> None:
         super().__init__(file)
-        self._library_globals: dict[int, str] = {}  # `module:name`, by the id of the value
+        self._library_globals: dict[int, str] = {}  # {id of a library's global object: "module:name"}
 
     def reducer_override(self, value: object) -> Any:
-        """Pickle our own settings by reference. A copy would count as redeclared by the plug-in, and have no effect."""
+        """Pickle the fields of our settings classes, and the globals of libraries, by reference.
+
+        A copied field would look as if the user's class had redeclared the setting, and we would no longer apply it.
+        """
         if isinstance(value, Field):
             owner = _find_owner(value)
             if owner is not None:
@@ -39,7 +42,10 @@ class _ModelPickler(cloudpickle.Pickler):  # type: ignore[misc]
         return super().reducer_override(value)
 
     def _note_globals(self, function: FunctionType) -> None:
-        """A library's closure, such as a hook of transformers, has to use the library's own objects, and no copies."""
+        """Note the global objects that a library's closure uses, so that they are pickled by reference.
+
+        A closure such as a hook of transformers must share these objects with its library in the worker process.
+        """
         module = function.__globals__.get("__name__", "")
         if module == "__main__" or module not in sys.modules:
             return
@@ -50,7 +56,7 @@ class _ModelPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 
 def _find_owner(field: Field[Any]) -> type[FeatureSettings] | None:
-    """Return a settings class of this package that has this very field."""
+    """Return a settings class of this package that holds this same `Field` object, or None."""
     package = __name__.partition(".")[0]
     pending = [FeatureSettings]
     while pending:

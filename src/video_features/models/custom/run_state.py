@@ -1,10 +1,11 @@
-"""Keeps what a forward pass leaves outside of a model from counting as a change of that model.
+"""Keeps the side effects of a forward pass from changing the digest of a user's model.
 
     activations = {}
     layer.register_forward_hook(lambda layer, inputs, output: activations.update(layer=output))
 
-The digest covers `activations`, since the hook uses it. The probe shows that a pass writes its key `layer`, so from
-then on, digests see that key as it was before the first pass. Other keys still count.
+The digest includes `activations`, because the hook uses that dictionary. A test pass shows that the model writes the
+key `layer`. Later digests therefore use the state that this key had before the first pass. Changes to other keys still
+change the digest.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ _ABSENT = object()
 
 @dataclass
 class _Overwritten:
-    """The entries of a container that a pass writes, with their earlier values."""
+    """The entries of a container that a forward pass has written, with the values that they had before."""
 
-    container: Container  # held, so that its id is not used again
+    container: Container  # keeps the container alive, so that no other object gets its id
     entries: dict[Any, Any] = field(default_factory=dict)
 
 
@@ -33,7 +34,7 @@ _overwritten: dict[int, _Overwritten] = {}  # by the container's id
 
 @contextmanager
 def noting_writes(containers: Sequence[Container]) -> Iterator[None]:
-    """Note which entries the block changes, for `read_original_entries`."""
+    """Record which entries of the containers the `with` block changes, so that model digests can ignore them."""
     copies = [_read_entries(container) for container in containers]
     try:
         yield
@@ -56,7 +57,9 @@ def read_original_entries(container: Container) -> dict[Any, Any]:
     for key, value in (entries | earlier).items():
         if value is not _ABSENT:
             original[key] = value
-        elif not isinstance(key, str):  # a pass appended this index or module, so all later entries are from passes
+        # A forward pass has added this list index or object key. Later passes add different keys, so ignore all the
+        # entries that follow it too.
+        elif not isinstance(key, str):
             break
     return original
 

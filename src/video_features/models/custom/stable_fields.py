@@ -1,8 +1,10 @@
-"""Shows our dataclasses to the digest of a user's model in a form that does not change when we add a field.
+"""Keeps the digest of a user's model from changing when a new release adds a field to one of our dataclasses.
 
-A user's class holds instances of them, such as an `ImageTransform`, and subclasses, such as its `Settings`, whose
-generated methods name every inherited field. `stable_fields.json` lists the fields that saved digests cover, and never
-grows. Any other field counts only where the user has given it a value or declared it.
+The digest includes our dataclasses in two ways. A user's class holds instances, such as an `ImageTransform`. It also
+has subclasses, such as its `Settings`, whose generated methods name every inherited field.
+
+`stable_fields.json` lists the fields that are always hashed, and must never be extended. Any newer field is hashed only
+if the user has declared it, or has given it a value other than its default.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ def extends_our_dataclass(cls: type) -> bool:
 
 
 def get_stable_state(instance: Any) -> dict[str, Any]:
-    """Return the attributes of a dataclass, without later fields that have their defaults."""
+    """Return the attributes to hash. Fields newer than `stable_fields.json` are omitted if at their defaults."""
     attributes = vars(instance)
     state = {name: attributes[name] for name in _list_stable_names(type(instance)) if name in attributes}
     for name, value in attributes.items():
@@ -34,9 +36,13 @@ def get_stable_state(instance: Any) -> dict[str, Any]:
 
 
 def make_stable_dataclass(cls: Any) -> type:
-    """Return a dataclass with the methods that Python would generate for the user's class without our later fields."""
+    """Rebuild a user's dataclass without the inherited fields that are newer than `stable_fields.json`.
+
+    The generated methods of the result, such as `__init__`, are then the same in every release of this package.
+    """
     namespace = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, "__annotations__": {}}
     for name in _list_stable_names(cls):
+        # A listed field may since have been renamed with the prefix `vf_`.
         field = cls.__dataclass_fields__.get(name) or cls.__dataclass_fields__[f"vf_{name}"]
         namespace[name] = copy.copy(field)
         namespace["__annotations__"][name] = Any
@@ -47,7 +53,7 @@ def make_stable_dataclass(cls: Any) -> type:
 
 
 def _list_stable_names(cls: Any) -> list[str]:
-    """Return our listed fields and all of the user's fields, in the order in which dataclasses inherit them."""
+    """Return the names of the fields in `stable_fields.json` and of the user's own fields, in inheritance order."""
     names = []
     for base in reversed(cls.__mro__[1:]):
         names += _list_stable_names(base)

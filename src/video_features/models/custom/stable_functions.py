@@ -1,7 +1,7 @@
 """Keeps the decorators of our functions out of the digest of a user's model that calls them.
 
-A library's function counts by its name and its closure, and a decorator's wrapper has a closure of its own. Adding or
-editing a decorator on `open_video` must not put users' outputs in conflict.
+A library function is hashed by its name and its closure, and a decorator changes the closure. Without this module,
+adding a decorator to a function such as `open_video` would make every model that calls it look modified.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from types import FunctionType
 
 from .base import PACKAGE_FOLDER
 
-# Saved digests cover the decorators that these functions had in 0.4.0. The table never changes.
+# These functions already had decorators in 0.4.0, so users' saved digests include those decorators. Their hashes are
+# frozen here. Never change this table.
 RELEASED_DIGESTS = {
     "Stream.changed": "d0824bc03d25d23c3b315faf53be7c444117ea3ce360e31974c587bdbc10611b",
     "classify": "e172d887796bb742b3d2c39cb5fe92c550298d217acb0db552627fa7479fae5d",
@@ -35,5 +36,5 @@ def is_our_decorated_function(function: FunctionType) -> bool:
 
 
 def _is_ours(function: object) -> bool:
-    code = getattr(function, "__code__", None)  # `__module__` would not do: a wrapper copies it
+    code = getattr(function, "__code__", None)  # not `__module__`, which a wrapper copies from the wrapped function
     return code is not None and Path(code.co_filename).is_relative_to(PACKAGE_FOLDER)

@@ -18,7 +18,7 @@ BYTECODE_HEADER_BYTES = 16  # PEP 552
 
 
 def runs_older_code(name: str, file: Path) -> bool:
-    """Return whether the imported module of this name is known to differ from what its file now compiles to."""
+    """Return whether the code in `file` has changed since it was imported as `name`. False if that is unknown."""
     module = sys.modules.get(name)
     loader = getattr(module, "__loader__", None)
     if module is None or type(loader) is not SourceFileLoader:  # other loaders may rewrite the code
@@ -27,9 +27,9 @@ def runs_older_code(name: str, file: Path) -> bool:
         return False
     try:
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # the import has shown them
+            warnings.simplefilter("ignore")  # any syntax warnings were already shown on import
             current = compile(file.read_bytes(), loader.path, "exec", dont_inherit=True)
-    except (SyntaxError, ValueError):  # the imported version did compile
+    except (SyntaxError, ValueError):  # the file compiled when it was imported, so it has changed
         return True
     cached = _read_cached_bytecode(module)
     if cached is not None and _without_positions(cached) != _without_positions(current):
@@ -38,7 +38,7 @@ def runs_older_code(name: str, file: Path) -> bool:
 
 
 def _read_cached_bytecode(module: ModuleType) -> CodeType | None:
-    """Return the bytecode of the module's latest import by any process, if imports keep that cache up to date."""
+    """Return the bytecode in the module's `.pyc` file, or None if that file is missing or may be outdated."""
     path = getattr(module.__spec__, "cached", None)
     if path is None or sys.dont_write_bytecode or not os.access(Path(path).parent, os.W_OK):
         return None
@@ -51,7 +51,10 @@ def _read_cached_bytecode(module: ModuleType) -> CodeType | None:
 
 
 def _has_other_functions(namespace: ModuleType | type, current: CodeType) -> bool:
-    """Compare the functions and classes of a module or class with their definitions in the `current` code."""
+    """Return whether a function or method loaded in `namespace` differs from its definition in `current`.
+
+    `current` is the code of the same module or class, freshly compiled from its file.
+    """
     definitions = [constant for constant in current.co_consts if isinstance(constant, CodeType)]
     names = [definition.co_name for definition in definitions]
     for definition in definitions:

@@ -1,4 +1,4 @@
-"""Makes a model family of a `torch.nn.Module` and its transform."""
+"""Wraps a user's `torch.nn.Module` and its transform in a `ModelFamily`."""
 
 from __future__ import annotations
 
@@ -35,18 +35,21 @@ log = logging.getLogger(__name__)
 Transform = Callable[..., Any]
 
 PROCESSOR_OUTPUTS = ("pixel_values", "input_values", "input_features")
-MAX_UNIT_LEVEL = 2  # pixels from 0 to 1 stay below this, although bicubic resizing overshoots
+# A transform whose output exceeds this value uses the range 0 to 255. It is above 1, as bicubic resizing overshoots.
+MAX_UNIT_LEVEL = 2
 SAMPLE_RATES = Bounds(1000, 768_000, "it is in Hz")
 DURATIONS = Bounds(0.001, 3600, "it is in seconds")
 
 
 @dataclass(frozen=True)
 class _Snapshot:
-    """A copy of a module for inference: on the CPU, in float32, and without the wrappers of training.
+    """A copy of a module for inference: on the CPU, in float32, and without DataParallel or compile wrappers.
 
     Attributes:
-        half_layers: The submodules that had weights in half precision. The user's code may give them such inputs.
-        gpu_attributes: The tensors that were on a GPU, and that `Module.to` would not move back.
+        half_layers: The submodules whose weights were in half precision. The user's `forward` may still pass them
+            half-precision inputs, which must be cast to float32.
+        gpu_attributes: The (submodule, attribute) names of plain tensor attributes that were on a GPU. They must become
+            buffers, or `Module.to` would leave them on the CPU.
     """
 
     module: nn.Module
@@ -54,7 +57,7 @@ class _Snapshot:
     gpu_attributes: Sequence[tuple[str, str]]
 
     def build_model(self) -> nn.Module:
-        """Return a copy that shares only the parameters: a model with a state writes to its other tensors."""
+        """Return a copy that shares the parameters. Other tensors are cloned, because a model may write to them."""
         register_in_process(self.module)
         model = copy_module(self.module, _share_if_parameter)
         for name in self.half_layers:
@@ -125,7 +128,10 @@ class _AudioModule(AudioModel, _ModuleFamily):
 def wrap_module(
     module: nn.Module, name: str, transform: Transform | None, *, takes_clips: bool, takes_audio: bool
 ) -> CustomFeature:
-    """Return the feature of a copy of the module, which later training does not change."""
+    """Wrap a module and its transform in a `CustomFeature`.
+
+    The module is copied, so training it afterwards does not affect the feature.
+    """
     if takes_clips and takes_audio:
         cause = Message("a module gets either clips, with {stack_size}, or audio, with {sample_rate}")
         raise SettingsError(cause, hints=["give only one of them"])
@@ -137,6 +143,7 @@ def wrap_module(
         if isinstance(transform, nn.Module):
             transform = _take_snapshot(transform).module
         digest, identity = identify_model([module, transform], {**list_module_parts(module), "transform": transform})
+        # The transform is tried on test frames here. What it writes meanwhile must not count as a change of the model.
         with noting_writes(identity.containers):
             preprocess = partial(_transform_audio, transform) if takes_audio else _adapt_frame_transform(transform)
             if takes_clips and transform is not None:
@@ -184,7 +191,11 @@ def _take_snapshot(module: nn.Module) -> _Snapshot:
 
 
 def _adapt_frame_transform(transform: Transform | None) -> Transform:
-    """Return a function of frames. A transform gets Pillow images, unless it is torchvision's and needs tensors."""
+    """Wrap a user's transform so that it maps a uint8 frame (H, W, 3) to an array.
+
+    The transform gets a Pillow image. If it is from torchvision or an `nn.Sequential`, and rejects a test image, it
+    gets a tensor or a one-frame clip instead.
+    """
     if transform is None:
         return unit_range
     if isinstance(transform, ImageTransform):
@@ -195,15 +206,20 @@ def _adapt_frame_transform(transform: Transform | None) -> Transform:
     frame = make_test_frame(0)
     for adapter in adapters:
         with log_and_ignore(Exception, log, "The transform rejects a generated frame in %s", adapter.__name__):
-            adapter(transform, frame)
+            adapter(transform, frame)  # raises if the transform does not accept this kind of input
             if adapter is _transform_image and _transform_tensor in adapters:
                 _warn_if_levels_differ(transform, frame)
             return partial(adapter, transform)
-    return partial(_transform_with_any, adapters, transform)  # it may accept real frames
+    # Every attempt has failed on the test frame, but the transform may still accept real frames.
+    return partial(_transform_with_any, adapters, transform)
 
 
 def _warn_if_levels_differ(transform: Transform, frame: RGB) -> None:
-    """Warn if torchvision's transform converts tensors to floats up to 255, but leaves Pillow images as they are."""
+    """Warn if the user probably expects pixel values up to 255, but the model will get values up to 1.
+
+    Some torchvision transforms convert a tensor to floats from 0 to 255, but leave a Pillow image unconverted. We pass
+    a Pillow image, and scale a returned image to the range 0 to 1.
+    """
     with log_and_ignore(Exception, log, "The transform does not take tensors"):
         if not isinstance(transform(PIL.Image.fromarray(frame)), PIL.Image.Image):
             return
@@ -216,7 +232,7 @@ def _warn_if_levels_differ(transform: Transform, frame: RGB) -> None:
 def _transform_with_any(
     adapters: Sequence[Callable[[Transform, RGB], Array]], transform: Transform, frame: RGB
 ) -> Array:
-    """Return the result of the first adapter whose form of the frame the transform accepts."""
+    """Try each way of passing the frame to the transform, such as an image or a tensor, until one succeeds."""
     errors = []
     for adapter in adapters:
         try:
@@ -232,7 +248,10 @@ def _transform_with_any(
 
 
 def _warn_if_temporal(transform: Transform) -> None:
-    """Warn if a transform treats a clip, (T, 3, H, W), differently from the single frames that it will get."""
+    """Warn if a transform works across time, such as by subsampling frames, because it only gets single frames.
+
+    This is detected by transforming a test clip (T, 3, H, W) both as a whole and frame by frame.
+    """
     clip = torch.from_numpy(np.stack([make_test_frame(8 * index) for index in range(5)])).permute(0, 3, 1, 2)
     try:
         whole, again = (_to_array(transform(clip.clone())) for _ in range(2))
@@ -241,9 +260,10 @@ def _warn_if_temporal(transform: Transform) -> None:
         log.debug("The transform does not take clips: %s", format_exception(error))
         return
     returns_clip = whole.ndim == clip.ndim and whole.size > 0
-    is_random = not np.array_equal(whole, again)  # the probe warns about a random transform
+    is_random = not np.array_equal(whole, again)  # a random transform gets a separate warning elsewhere
     if not returns_clip or is_random:
         return
+    # The transform's output may be (T, 3, h, w) or (3, T, h, w), so try both as the time axis.
     if all(measure_difference(np.concatenate(frames, time_axis), whole) > TOLERANCE for time_axis in (0, 1)):
         cause = "the transform gets single frames, so what it does across the frames of a clip has no effect"
         log.warning(to_message(cause, hints=[Hint("move that into the module, or choose frames with {frame_step}")]))
@@ -261,14 +281,15 @@ def _transform_tensor(transform: Transform, frame: RGB) -> Array:
 
 
 def _transform_as_clip(transform: Transform, frame: RGB) -> Array:
-    """The transforms of torchvision's video models map (T, 3, H, W) to (3, T, h, w)."""
+    """Pass the frame as a one-frame clip, for torchvision's video transforms: (T, 3, H, W) → (3, T, h, w)."""
     return _transform_tensor(lambda image: transform(image[None]), frame).squeeze(1)
 
 
 def _transform_audio(transform: Transform | None, sample_rate: int, samples: Array) -> Array:
     if transform is None:
         return samples
-    if type(transform).__module__.startswith("transformers."):  # it raises an error for another rate than its own
+    # Pass the sample rate to a feature extractor of transformers, so that it raises an error if it needs another rate.
+    if type(transform).__module__.startswith("transformers."):
         return _to_array(transform(samples, sampling_rate=sample_rate))
     return _to_array(transform(torch.tensor(samples)))
 

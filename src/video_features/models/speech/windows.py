@@ -23,12 +23,12 @@ from .voice_activity import FRAME, SAMPLE_RATE, Floats, VoiceActivityDetector, f
 
 # Lengths in samples.
 WINDOW = 30 * SAMPLE_RATE
-MARGIN = 12 * FRAME  # around the speech of a window, for quiet onsets and endings
-MAX_PAUSE = 5 * SAMPLE_RATE  # within a window
-CLEAR_PAUSE = SAMPLE_RATE // 2  # a longer pause is no better place to cut
+MARGIN = 12 * FRAME  # audio kept before and after a window's speech, so that quiet onsets and endings are not cut off
+MAX_PAUSE = 5 * SAMPLE_RATE  # a longer pause ends the window
+CLEAR_PAUSE = SAMPLE_RATE // 2  # pauses of at least this length are equally good places to cut
 OVERLAP = 4 * SAMPLE_RATE
-BLOCK = 128 * FRAME  # per call of the detector
-LOOKAHEAD = SAMPLE_RATE  # the regions in the latest samples may still change
+BLOCK = 128 * FRAME  # the voice activity detector gets this much audio at a time
+LOOKAHEAD = SAMPLE_RATE  # speech regions this close to the end of the buffer may change when more audio arrives
 LANGUAGE_SPEECH = 10 * SAMPLE_RATE  # enough speech to detect the language of a recording
 
 
@@ -45,9 +45,9 @@ class SpeechWindow:
     """Audio for one pass of Whisper.
 
     Attributes:
-        start: The index of its first sample in the recording.
-        regions: Its speech, as ranges of indices into `samples`.
-        language: Shared by all windows of a recording.
+        start: The index of the window's first sample in the recording.
+        regions: Where the window has speech, as ranges of indices into `samples`.
+        language: The language of the recording. All windows of a recording share this object.
     """
 
     start: int
@@ -71,23 +71,24 @@ class SpeechWindow:
         return SpeechWindow(self.start + start, self.samples[start:stop], regions, self.language)
 
     def cut(self, limit: int, *, overlap: bool) -> tuple[SpeechWindow, SpeechWindow]:
-        """Cut at the best pause before the index `limit`, or within the speech if there is no pause.
+        """Split the window in two, so that the first part has at most `limit` samples. A pause is preferred.
 
         Args:
-            overlap: Whether the parts overlap after a cut within speech. Otherwise it is at a quiet moment.
+            overlap: Whether the two parts overlap if there is no pause to cut at. If false, the cut is made at the
+                quietest moment shortly before `limit`.
         """
         pauses = [range(before.stop, after.start) for before, after in pairwise(self.regions)]
         pauses = [pause for pause in pauses if pause.start + min(MARGIN, len(pause) // 2) <= limit]
         if pauses:
-            # A pause scores up to 1 for being long, and up to 2 for being late, which fills the window.
+            # Prefer a long pause (up to 1 point), and a late pause (up to 2 points), which leads to fewer windows.
             pause = max(pauses, key=lambda pause: min(len(pause) / CLEAR_PAUSE, 1) + 2 * pause.start / limit)
             margin = min(MARGIN, len(pause) // 2)
-            stop, start = pause.start + margin, pause.stop - margin
+            first_stop, second_start = pause.start + margin, pause.stop - margin
         elif overlap:
-            stop, start = limit, limit - min(OVERLAP, limit // 2)
+            first_stop, second_start = limit, limit - min(OVERLAP, limit // 2)
         else:
-            stop = start = find_quietest(self.samples, limit - min(OVERLAP, limit // 2), limit)
-        return self.crop(0, stop), self.crop(start, len(self.samples))
+            first_stop = second_start = find_quietest(self.samples, limit - min(OVERLAP, limit // 2), limit)
+        return self.crop(0, first_stop), self.crop(second_start, len(self.samples))
 
 
 def find_quietest(samples: Floats, start: int, stop: int) -> int:
@@ -97,7 +98,7 @@ def find_quietest(samples: Floats, start: int, stop: int) -> int:
 
 
 class SpeechSplitter:
-    """An `AudioSplitter` that finds speech, and holds little more than one window of audio."""
+    """Cuts streaming audio into windows of speech, buffering about one window. Implements `AudioSplitter`."""
 
     def __init__(self, vad_weights: Mapping[str, Floats], *, overlap: bool) -> None:
         self._detector = VoiceActivityDetector(vad_weights)
@@ -107,9 +108,9 @@ class SpeechSplitter:
         self._offset = 0  # the index of the first buffered sample in the recording
         self._samples = np.empty(0, np.float32)
         self._is_speech: list[bool] = []  # per frame of `_samples`
-        self._next_start = 0  # in the recording; no further window starts earlier
+        self._next_start = 0  # the earliest sample of the recording at which the next window may start
         self._language: LanguageSample | None = None
-        self._held_back: list[SpeechWindow] = []  # until `_language` is chosen
+        self._held_back: list[SpeechWindow] = []  # complete windows that wait until `_language` is chosen
 
     def push(self, samples: Floats) -> Iterator[AdaptiveExcerpt]:
         self._incoming.append(samples)
@@ -133,7 +134,11 @@ class SpeechSplitter:
         self._is_speech += self._detector.detect(np.pad(samples, (0, -len(samples) % FRAME)))
 
     def _release(self, *, is_last: bool) -> Iterator[AdaptiveExcerpt]:
-        """Yield the complete windows, once they have enough speech to detect the language."""
+        """Yield the windows that are complete. `is_last` means that the recording has ended.
+
+        The first windows are held back until they contain enough speech. The window with the most speech is then chosen
+        to determine the recording's language.
+        """
         while window := self._take_window(is_last=is_last):
             self._held_back.append(window)
         if self._language is None:
@@ -155,22 +160,26 @@ class SpeechSplitter:
             self._discard_before(buffered.stop - LOOKAHEAD)
             return None
         # The window ends with the region before the first long pause.
-        last = next((this for this, after in pairwise(regions) if after.start - this.stop > MAX_PAUSE), regions[-1])
-        window = buffered.crop(regions[0].start - MARGIN, last.stop + MARGIN)
+        last_region = next(
+            (this for this, after in pairwise(regions) if after.start - this.stop > MAX_PAUSE), regions[-1]
+        )
+        window = buffered.crop(regions[0].start - MARGIN, last_region.stop + MARGIN)
         # Once enough audio follows a full window, further audio cannot change where that window is cut.
         is_settled = is_last or buffered.stop > window.start + WINDOW + LOOKAHEAD
-        has_long_pause = last is not regions[-1] or len(buffered.samples) - last.stop > MAX_PAUSE + LOOKAHEAD
+        has_long_pause = (
+            last_region is not regions[-1] or len(buffered.samples) - last_region.stop > MAX_PAUSE + LOOKAHEAD
+        )
         if len(window.samples) > WINDOW and is_settled:
             window, rest = window.cut(WINDOW, overlap=self._overlap)
             self._discard_before(rest.start)
-        elif is_last or has_long_pause:
+        elif is_last or has_long_pause:  # no further speech can join this window
             self._discard_before(window.stop)
         else:
             return None
         return replace(window, samples=window.samples.copy())  # a view would keep the whole buffer alive
 
     def _discard_before(self, index: int) -> None:
-        """Start no further window before this sample of the recording, and drop the whole frames before it."""
+        """Drop the buffered audio before sample `index` of the recording, so that no later window starts earlier."""
         self._next_start = max(self._next_start, index)
         frames = (self._next_start - self._offset) // FRAME
         self._offset += frames * FRAME

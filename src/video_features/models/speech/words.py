@@ -26,33 +26,38 @@ from ...results.transcript import UNSPACED_CHARACTER, strip_spacing
 from .voice_activity import SAMPLE_RATE, Floats, find_runs
 
 SPOKEN_PUNCTUATION = "%&#@"
-MAX_MATCH_SECONDS = Fraction(3, 10)  # between two windows' times for the same word
+# Overlapping windows have transcribed the same word only if their times for it differ by at most this much.
+MAX_MATCH_SECONDS = Fraction(3, 10)
 
 Indices = npt.NDArray[np.intp]
 
 # Lengths in samples, 16 per millisecond.
-FRAME = 320  # of the encoder
+FRAME = 320  # one frame of Whisper's encoder, 20 ms
 ATTENTION_LEAD = 320  # the attention turns to a word this long before the previous word has ended
 MIN_WORD = 960
 MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most MAX_WORD, plus MAX_TOKEN per token
-LEVEL_FRAME, MIN_GAP = 160, 480  # for finding silences between words
-GAP_REACH = 1600  # how long after the attention's boundary such a silence may start
-
-GAP_POWER = 0.06  # relative to the peak of the quieter word
-OWNER_FRAMES = 2  # from the end of a word, whose very last frame may already lie in the next region
+LEVEL_FRAME = 160  # to find silences between words, the audio's power is measured in frames of this length
+MIN_GAP = 480  # the shortest silence that separates two words
+GAP_REACH = 1600  # a silence may start this long after the word boundary that the attention suggests
+GAP_POWER = 0.06  # audio is silent below this fraction of the peak power of the quieter of the two words
+OWNER_FRAMES = 2  # a word's speech region is taken from its second-to-last frame; the last may be in the next region
 MEDIAN_FRAMES = 7
 
 
 @dataclass
 class TokenGroup:
-    """A word with Whisper's spacing and punctuation, and the indices of its tokens other than punctuation."""
+    """A word. `text` includes its spacing and punctuation, and `tokens` has the indices of its spoken tokens."""
 
     text: str
     tokens: list[int]
 
 
 def group_tokens(tokens: Sequence[bytes]) -> list[TokenGroup]:
-    """Group tokens into words. In scripts without spaces, a word is one token, or as many as complete a character."""
+    """Group tokens into words.
+
+    In scripts without spaces, such as Chinese, each token is a word. Tokens that hold only part of a character's bytes
+    are combined first.
+    """
     words: list[TokenGroup] = []
     for text, indices in _decode_pieces(tokens):
         if not words or _starts_word(words[-1], text):
@@ -64,7 +69,7 @@ def group_tokens(tokens: Sequence[bytes]) -> list[TokenGroup]:
 
 
 def _decode_pieces(tokens: Sequence[bytes]) -> Iterator[tuple[str, list[int]]]:
-    """Yield the text and the indices of each shortest run of tokens that ends with a complete character."""
+    """Decode UTF-8 tokens and yield (text, token indices). Tokens that split a character are yielded together."""
     decoder = codecs.getincrementaldecoder("utf-8")("ignore")
     text, first = "", 0
     for index, token in enumerate(tokens):
@@ -86,7 +91,10 @@ def _starts_word(word: TokenGroup, piece: str) -> bool:
 
 
 def _attach_punctuation(groups: Sequence[TokenGroup]) -> list[TokenGroup]:
-    """Attach punctuation that stands alone, as in French, to the word that it opens or follows."""
+    """Merge punctuation that stands alone, as in the French "Oui !", into a neighboring word.
+
+    Opening brackets and quotes join the next word. Other punctuation joins the previous word.
+    """
     words: list[TokenGroup] = []
     opening = ""
     for group in groups:
@@ -111,12 +119,12 @@ def _is_opening(text: str) -> bool:
 
 
 def list_speech_frames(regions: Sequence[range]) -> Indices:
-    """Return the encoder frames that start within the regions."""
+    """Return the indices of the encoder frames that start within the speech `regions`, which are sample ranges."""
     return np.concatenate([np.arange(-(-region.start // FRAME), -(-region.stop // FRAME)) for region in regions])
 
 
 def align_tokens(attention: Floats, frames: Indices) -> list[Indices]:
-    """Divide the frames among the decoding steps, in order, given their attention (steps, heads, all frames).
+    """Assign each decoding step a consecutive run of `frames`, following its attention (steps, heads, all frames).
 
     Each step gets at least one frame, so there must be no more steps than frames.
     """
@@ -134,11 +142,15 @@ def _filter_median(values: Floats) -> Floats:
 
 
 def _find_monotonic_path(scores: Floats) -> list[int]:
-    """Return the first column of each row, for the division of the columns with the highest total score."""
+    """Assign each row of `scores` a consecutive run of columns, in order, so that the total score is highest.
+
+    Returns the first column of each row's run. Rows are tokens and columns are audio frames.
+    """
     totals = np.pad(scores.cumsum(axis=1, dtype=np.float64), ((0, 0), (1, 0)))
-    # gains[row, column] + totals[row, stop] is the best score of the rows so far, if this row has `column:stop`.
+    # Dynamic programming. If `row` takes the columns `start:stop`, the best total score of the rows up to and including
+    # it is gains[row, start] + totals[row, stop].
     gains = np.empty_like(totals)
-    best = np.full(totals.shape[1], -np.inf)  # by the column at which the previous row stops
+    best = np.full(totals.shape[1], -np.inf)  # best[stop]: the best score if the previous row ends at column `stop`
     best[0] = 0
     for row, total in enumerate(totals):
         gains[row] = best - total
@@ -152,17 +164,21 @@ def _find_monotonic_path(scores: Floats) -> list[int]:
 
 
 def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], samples: Floats) -> list[range]:
-    """Return the samples of each word, given the frames of its tokens. A word lies within one region."""
+    """Return the range of samples in which each word is spoken.
+
+    `words` has the encoder frames of each token of each word. Every word is placed within one of the speech `regions`.
+    """
     starts = [region.start for region in regions]
     located = [_locate_word(tokens, starts) for tokens in words]
     spans: list[range] = []
-    for owner, group in groupby(located, key=lambda word: word.region_index):
-        _, attended, limits = zip(*group, strict=True)
-        first, *others = _divide_region(regions[owner], attended, samples)
-        # A region may start or end with something other than speech, so no word may exceed its maximum length.
-        start = max(first.start, min(attended[0].start, first.stop - limits[0]))
-        first = first[start - first.start :]
-        spans += (span[:limit] for span, limit in zip([first, *others], limits, strict=True))
+    for region_index, group in groupby(located, key=lambda word: word.region_index):
+        _, attended, max_lengths = zip(*group, strict=True)
+        first_span, *other_spans = _divide_region(regions[region_index], attended, samples)
+        # A region may start or end with noise, which would make a word too long. Shorten the first word from its start,
+        # but not past where its attention begins. Then shorten any word that is still too long from its end.
+        start = max(first_span.start, min(attended[0].start, first_span.stop - max_lengths[0]))
+        first_span = first_span[start - first_span.start :]
+        spans += (span[:length] for span, length in zip([first_span, *other_spans], max_lengths, strict=True))
     return spans
 
 
@@ -175,7 +191,8 @@ class _LocatedWord(NamedTuple):
 def _locate_word(token_frames: Sequence[Indices], region_starts: Sequence[int]) -> _LocatedWord:
     times = np.concatenate(token_frames) * FRAME
     owners = np.searchsorted(region_starts, times, side="right") - 1  # the region of each frame
-    # The attention turns to a word when the previous word ends, so only a word's end identifies its region.
+    # The attention moves to a word as soon as the previous word ends, even if a pause follows. The word's first frames
+    # may thus lie in the previous speech region, so take the region from the word's end.
     owner = int(owners[-min(OWNER_FRAMES, len(owners))])
     times_in_region = times[owners == owner].tolist()
     attended = range(times_in_region[0], times_in_region[-1] + FRAME)
@@ -183,11 +200,14 @@ def _locate_word(token_frames: Sequence[Indices], region_starts: Sequence[int]) 
 
 
 def _divide_region(region: range, attended: Sequence[range], samples: Floats) -> list[range]:
-    """Divide a region among its words. A brief silence between two words belongs to neither."""
+    """Divide a speech region into one range of samples per word. A silence between two words belongs to neither.
+
+    `attended` has the range of samples that the decoder attended to for each word.
+    """
     shortest = min(MIN_WORD, len(region) // len(attended))
     spans, start = [], region.start
     for index, (word, following) in enumerate(pairwise(attended), 1):
-        # The boundary must leave the shortest length to this word and to each later word.
+        # This word and each later word must keep at least `shortest` samples.
         earliest = start + shortest
         latest = region.stop - shortest * (len(attended) - index)
         boundary = min(max(following.start + ATTENTION_LEAD, earliest), latest)
@@ -217,22 +237,22 @@ def _find_gaps(word: range, following: range, samples: Floats) -> list[range]:
 
 
 def measure_unattended_speech(attention: Floats, frames: Indices) -> int:
-    """Return the samples in the longest run of speech frames that no decoding step attends to most."""
+    """Return the length in samples of the longest run of speech in which no token's attention has its peak."""
     peaks = np.sort(attention.mean(axis=1)[:, frames].argmax(axis=1))
     return int(np.diff(peaks, prepend=0, append=len(frames)).max()) * FRAME
 
 
 class WordJoiner:
-    """Yields the words of consecutive windows once each. See `Stream.join`."""
+    """Turns consecutive windows into single words, without the duplicates where windows overlap."""
 
     def __init__(self) -> None:
-        self._window: TimedEmbedding | None = None  # its last words may yet be replaced
+        self._window: TimedEmbedding | None = None  # held back, because the next window may replace its last words
         self._previous = ""
 
     def push(self, window: TimedEmbedding) -> Iterator[TimedEmbedding]:
         if self._window is not None:
             self._window, window = trim_overlap(self._window, window)
-        yield from self.finish()
+        yield from self.finish()  # the words of the previous window are now final
         self._window = window
 
     def finish(self) -> Iterator[TimedEmbedding]:
@@ -246,7 +266,7 @@ class WordJoiner:
 
 
 def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEmbedding, TimedEmbedding]:
-    """Remove the words that two overlapping windows both have, and the words that the windows' edges cut off.
+    """Trim two overlapping windows, so that each word appears once and no word is cut off by a window's edge.
 
     first     … over the lazy do
     second        er the lazy dog and …
@@ -270,7 +290,8 @@ def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEm
 def _find_seam(first: TimedEmbedding, second: TimedEmbedding) -> tuple[int, int]:
     """Return how many words of `first` to keep and of `second` to drop, so that the windows no longer overlap.
 
-    The best seam follows a word that both windows have at nearly the same time, near the middle of the overlap.
+    The windows are preferably joined after a word that both have at nearly the same time, near the middle of the
+    overlap. Without such a word, they are joined at the middle.
     """
     start, end = second.span.seconds, first.span.end_seconds
     middle = (start + end) / 2
@@ -285,7 +306,8 @@ def _find_seam(first: TimedEmbedding, second: TimedEmbedding) -> tuple[int, int]
             if distance > MAX_MATCH_SECONDS:
                 continue
             if _normalize(first.steps[index].text) == _normalize(second.steps[other_index].text):
-                matches.append((abs(time - middle) + 2 * distance, index + 1, other_index + 1))
+                cost = abs(time - middle) + 2 * distance  # agreeing on the time counts twice as much as being central
+                matches.append((cost, index + 1, other_index + 1))
     if matches:
         _, kept, dropped = min(matches)
         return kept, dropped

@@ -5,8 +5,8 @@ preprocessing follow MMAudio, https://github.com/hkchengrex/MMAudio at 974010a02
 
     synchformer   float32 (N, 8, 768): one vector for each pair of frames in a clip of 16
 
-Clips overlap by half. MMAudio concatenates all their vectors, even where they cover the same frames: its features of
-8 s, (192, 768), are `values.reshape(-1, 768)` of 24 clips.
+Clips overlap by half. MMAudio concatenates the vectors of all clips, including the overlaps. For 8 s of video, or 24
+clips, `values.reshape(-1, 768)` gives MMAudio's features of shape (192, 768).
 """
 
 from __future__ import annotations

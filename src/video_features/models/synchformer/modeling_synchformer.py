@@ -112,7 +112,7 @@ class Attention(nn.Module):
 class SpatialAggregator(nn.Module):
     """Pools patches (B, patches, D) → (B, D) into the class token of one transformer layer.
 
-    The parameters are named as in `nn.TransformerEncoderLayer`, which would needlessly compute the other tokens too.
+    This equals an `nn.TransformerEncoderLayer`, with the same parameter names, but computes only the class token.
     """
 
     def __init__(self) -> None:

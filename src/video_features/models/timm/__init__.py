@@ -151,7 +151,7 @@ class Timm(FrameModel):
 
         model = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name)
         selection = self.settings.selection
-        if selection.modules:  # they may include the classifier, so it stays in place
+        if selection.modules:  # the user may have selected the classifier, so do not remove it
             return WithHead(model, nn.Identity())
         patches = (
             PatchEncoder(model, read_timm_maps, selection, self._patch_source) if self.settings.reads_patches else None
@@ -167,12 +167,13 @@ def _list_names() -> list[str]:
 
 
 def _is_user_registered(name: str) -> bool:
-    """Return whether the running program registered this model, in which case it must not be cached for others."""
+    """Return whether the user's program added this model to timm. Such a model must stay out of the disk cache."""
     timm = sys.modules.get("timm")
     return timm is not None and timm.is_model(name) and not timm.model_entrypoint(name).__module__.startswith("timm.")
 
 
-# Once timm is imported this is instant, and listing all models must not write a cache file for each.
+# Skip the disk cache once timm is imported. The lookup is then instant, and listing all models would otherwise write
+# one cache file per model.
 @disk_cached("timm", unless=lambda name: "timm" in sys.modules)
 def _inspect_weights(name: str) -> dict[str, Any]:
     import timm

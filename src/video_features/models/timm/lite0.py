@@ -2,7 +2,8 @@
 
 The package contains timm's model `tf_efficientnet_lite0` with the tensor names of lukemelas' EfficientNet-PyTorch
 (https://github.com/lukemelas/EfficientNet-PyTorch). The tests use it to get real weights without a download, and the
-`demo` extra of releases up to 0.4 installed it. Wherever it is installed, it is used, so that stored outputs match.
+`demo` extra of releases up to 0.4 installed it. An installed package is always preferred to a download, because
+existing outputs record the hash of the package's file.
 """
 
 from __future__ import annotations

@@ -30,7 +30,8 @@ from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
 log = logging.getLogger(__name__)
 
-MAX_CANDIDATES = 20  # models that a mismatched checkpoint is compared with; each takes about 0.05 s
+# If a checkpoint does not fit, at most this many other models are tried, to suggest one. Each takes about 0.05 s.
+MAX_CANDIDATES = 20
 
 
 def create_empty_model(name: str) -> Any:
@@ -70,7 +71,7 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
     """
     state = read_checkpoint(path)
     model = build_without_init(partial(timm.create_model, name, pretrained=False))
-    if has_component(state, "_conv_stem"):
+    if has_component(state, "_conv_stem"):  # EfficientNet-PyTorch's format
         load_state_dict_strict(model, state, path, published_name=packaged_name, classifier=["_fc"])
         return model
     classifier = _find_classifier(model)
@@ -81,14 +82,15 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
     if has_timm_keys:
         load_state_dict_strict(model, selected, path, others=_find_candidates(name), classifier=classifier)
         return model
-    if prefix:  # timm recognizes some formats by their prefix, such as CLIP's `visual.`
+    # Try the original keys first, because timm recognizes some formats by their prefix, such as CLIP's `visual.`.
+    if prefix:
         with log_and_ignore(WeightsError, log, "Removing the prefix %s", prefix):
             return _load_converted(name, state, path)
     return _load_converted(name, selected, path)
 
 
 def _find_classifier(model: Any) -> list[str]:
-    """Return the names of the submodules that `remove_classifier` removes, or where fine-tuning would add them."""
+    """Return the names of the classifier's submodules, including where one would be if the model has none."""
     kept = _copy_without_classifier(model).state_dict()
     declared = model.pretrained_cfg.get("classifier") or ()
     names = {declared} if isinstance(declared, str) else set(declared)
@@ -97,7 +99,7 @@ def _find_classifier(model: Any) -> list[str]:
 
 
 def _copy_without_classifier(model: Any) -> Any:
-    """Copy the modules but share the tensors, so that `model` keeps its classifier."""
+    """Return a copy of the model without its classifier. The copy shares the tensors, and `model` is unchanged."""
     tensors = {id(tensor): tensor for tensor in itertools.chain(model.parameters(), model.buffers())}
     return remove_classifier(copy.deepcopy(model, tensors))
 
@@ -126,7 +128,10 @@ def _load_converted(name: str, state: StateDict, path: Path) -> Any:
 
 
 def _find_candidates(name: str) -> ModelVariants:
-    """Return the most similarly named models of the same timm module, plain names such as resnet50 first."""
+    """Return the models that a checkpoint may belong to if it does not fit the model `name`.
+
+    These are the most similarly named models from the same source file of timm, with the shortest names first.
+    """
     if not timm.is_model(name):  # a Hub repository, whose config defines the architecture
         return ModelVariants("model_name", {})
     module = timm.model_entrypoint(name).__module__.rpartition(".")[2]
@@ -136,7 +141,10 @@ def _find_candidates(name: str) -> ModelVariants:
 
 
 class _CopyRecorder(TorchFunctionMode):
-    """Records the tensors that this thread's `load_state_dict` fills: timm loads some families with `strict=False`."""
+    """Records which tensors `load_state_dict` fills in this thread.
+
+    timm loads some models with `strict=False`, so missing tensors would otherwise go unnoticed.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -153,7 +161,7 @@ class _CopyRecorder(TorchFunctionMode):
 def read_timm_maps(
     model: Any, images: Tensor, *, indices: list[int] | int | None, norm: bool, stop_early: bool
 ) -> list[FeatureMap]:
-    """See `FeatureMapReader`."""
+    """Return the feature map and the prefix tokens of each selected layer of a timm model."""
     options = {"indices": indices, "norm": norm, "stop_early": stop_early, "intermediates_only": True}
     returns_prefix = "return_prefix_tokens" in inspect.signature(model.forward_intermediates).parameters
     if returns_prefix and getattr(model, "cls_token", None) is not None:

@@ -120,6 +120,7 @@ class VGGish(AudioModel):
         return AudioWindow(SAMPLE_RATE_HZ, STFT_WINDOW, FRAMES_PER_WINDOW, hop, self.settings.tail)
 
     def get_streams(self) -> list[Stream]:
+        """Return the stream of the embeddings or, with `post_process`, a stream that applies the PCA to them."""
         (embeddings,) = super().get_streams()
         if not self.settings.post_process:
             if "pca" in (self.settings.weights or {}):
@@ -175,7 +176,7 @@ def sparse_mel_filters() -> tuple[npt.NDArray[np.intp], npt.NDArray[np.float64],
 
 @cache
 def periodic_hann() -> npt.NDArray[np.float64]:
-    """Return the periodic Hann window, float64 (400,): the next period starts after the last sample, not at it."""
+    """Return the periodic Hann window, float64 (400,). Unlike `np.hanning`, it does not end with a zero."""
     return 0.5 - 0.5 * np.cos(2 * np.pi * np.arange(STFT_WINDOW.size) / STFT_WINDOW.size)
 
 

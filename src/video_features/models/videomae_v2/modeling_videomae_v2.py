@@ -64,7 +64,8 @@ class VideoTransformer(nn.Module):
         kernel = (FRAMES_PER_PATCH, patch, patch)
         self.patch_embed = _named_sequential(proj=nn.Conv3d(3, width, kernel, stride=kernel))
         tokens = frames // FRAMES_PER_PATCH * (SIDE // patch) ** 2
-        self.register_buffer("positions", sine_cosine_positions(tokens, width), persistent=False)  # not published
+        # The published checkpoints do not contain the position embeddings, so keep them out of the state dict.
+        self.register_buffer("positions", sine_cosine_positions(tokens, width), persistent=False)
         self.blocks = nn.Sequential(*(Block(width, heads, hidden) for _ in range(depth)))
         self.fc_norm = nn.LayerNorm(width, eps=NORM_EPSILON)
         self.head = nn.Linear(width, classes)
