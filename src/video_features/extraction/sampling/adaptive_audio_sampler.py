@@ -21,13 +21,16 @@ from .base import AudioExcerpt
 
 @dataclass(frozen=True)
 class AdaptiveExcerpt(AudioExcerpt):
-    """A window that an `AudioSplitter` chose. `context` is its analysis, for `Stream.generate_embeddings`."""
+    """A window of audio that an `AudioSplitter` chose.
+
+    `context` holds what the splitter found out about the window, and is passed on to `Stream.generate_embeddings`.
+    """
 
     context: Any
 
 
 class AudioSplitter(Protocol):
-    """Chooses the windows in one continuous range of audio. Their times count from the first sample that it gets."""
+    """Cuts continuous audio into windows. The windows' times are relative to the first sample that was pushed."""
 
     def push(self, samples: MonoSamples, /) -> Iterable[AdaptiveExcerpt]: ...
     def finish(self) -> Iterable[AdaptiveExcerpt]: ...
@@ -35,7 +38,7 @@ class AudioSplitter(Protocol):
 
 @dataclass(frozen=True)
 class AudioSplitting:
-    """How a feature chooses its windows.
+    """Describes how a feature cuts audio into windows according to its content, for example at pauses in speech.
 
     Attributes:
         create_splitter: Returns a new splitter, given the verified `weights`.
@@ -54,7 +57,7 @@ class AudioSplitting:
 
 
 class AdaptiveAudioSampler(AudioSampler):
-    """An `AudioSampler` whose windows a splitter chooses. `window` gives the sample rate and their maximum length."""
+    """An `AudioSampler` that lets an `AudioSplitter` choose the windows, up to the length of `window`."""
 
     def __init__(
         self,
@@ -66,7 +69,8 @@ class AdaptiveAudioSampler(AudioSampler):
     ) -> None:
         super().__init__(window, track, segment, settings)
         self.pads_tail = False
-        self.fps = Fraction(window.rate, window.frame.step)  # neither windows nor time steps have a fixed rate
+        # Neither windows nor time steps have a fixed rate, so report the rate of the spectrogram frames.
+        self.fps = Fraction(window.rate, window.frame.step)
         self._splitting = splitting
 
     @cached_property

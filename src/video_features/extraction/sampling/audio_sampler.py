@@ -22,8 +22,8 @@ from .base import AudioExcerpt, Sampler, read_samples
 class AudioSampler(Sampler):
     """Cuts audio into windows, holding at most one window and one chunk in memory.
 
-    A segment is cut after resampling, so it has the same samples as the full track. The first window starts with the
-    segment, or with the audio if that starts later.
+    The audio is resampled before it is trimmed to the segment, so a segment has the same sample values as that part of
+    the full track. The first window begins at the start of the segment, or of the audio if the audio starts later.
     """
 
     media_type = "audio"
@@ -42,10 +42,10 @@ class AudioSampler(Sampler):
         self.pads_tail = window.tail in ("pad", "all")
         self.fps = 1 / window.step_seconds
         self._window = window
-        self._start_seconds: Fraction | None = None  # of the track
+        self._start_seconds: Fraction | None = None  # the time of the track's first sample
         self._resampled = 0  # samples since the start of the track
         self._window_index = 0
-        self._buffer = np.empty(0, np.float32)  # from the start of the next window on
+        self._buffer = np.empty(0, np.float32)  # the samples that the next window and later windows need
         self.resampler = MonoResampler(window.rate, create_downmixer(track, settings))
 
     def push(self, sample: AudioChunk) -> Iterator[AudioExcerpt]:
@@ -78,7 +78,9 @@ class AudioSampler(Sampler):
         return f"{round(count / self._window.rate, 4):g} s of audio"
 
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
-        if not tolerance_seconds:  # otherwise `end` is from the header and may be too early; audio decodes fast anyway
+        # A tolerance means that `end` comes from the header, which may understate it. Audio decodes fast, so skip this
+        # early check and rely on the check after decoding.
+        if not tolerance_seconds:
             super().check_start(end)
 
     def _cut_to_segment(self, samples: MonoSamples) -> MonoSamples:
@@ -100,7 +102,8 @@ class AudioSampler(Sampler):
             size = self._window.size
             keep_from = start
             if self._window.tail == "shift":
-                # A shifted last window starts on a frame boundary, up to one frame earlier than its size implies.
+                # With tail=shift, the last window is moved back to end with the audio. Keep enough samples for that
+                # window, plus one spectrogram hop, because its start is rounded down to a hop.
                 keep_from = min(start, self.num_selected - size - self._window.frame.step)
             self._buffer = self._samples_from(keep_from)
             if start + size > self.num_selected:
@@ -108,7 +111,7 @@ class AudioSampler(Sampler):
             yield self._next_excerpt(self._samples_from(start))
 
     def _samples_from(self, start: int) -> MonoSamples:
-        """Return the buffered samples from `start` on, which counts from the first selected sample."""
+        """Return the buffered samples from the index `start` on. Index 0 is the first sample of the segment."""
         buffer_start = self.num_selected - len(self._buffer)
         return self._buffer[max(0, start - buffer_start) :]
 

@@ -19,8 +19,11 @@ from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
 from .visual_sampler import FrameSource, VisualSampler
 
-MAX_FRAME_WAIT_SECONDS = 5  # frames are large, and files store them close to their audio
-MAX_AUDIO_BUFFER_SECONDS = 600  # a frame's end is known only when the next arrives, which takes long in a slideshow
+# A frame gets silence if its audio has not arrived after this much more video. Waiting frames take much memory, and
+# files normally store a frame close to its audio.
+MAX_FRAME_WAIT_SECONDS = 5
+# How much audio may wait for its frames. This is long because one frame of a slideshow may last for minutes.
+MAX_AUDIO_BUFFER_SECONDS = 600
 SILENCE_THRESHOLD = 1 / (1 << 15)  # the smallest step of 16-bit audio
 
 
@@ -34,15 +37,15 @@ class AudioPairing(VisualSampler):
     """A mixin that gives each frame of a sampler its audio. Missing audio is silence."""
 
     def _attach_audio(self, settings: VisualSettings, audio: AudioTrack, rate: int) -> None:
-        """Call this in the constructor. The frame rate must divide the sample `rate` (Hz)."""
+        """Set up the audio buffer, from a subclass's constructor. `rate` (Hz) must be a multiple of the frame rate."""
         self.resampler = MonoResampler(rate, create_downmixer(audio, settings))
         self._audio_track = audio
         self._samples_per_frame = round_half_away(rate / self.fps)
         self._waiting: deque[Frame] = deque()  # frames whose audio is incomplete
         self._has_enough_frames = False
         self._buffer = np.empty(0, np.float32)  # the audio that may still be needed
-        # Positions in samples, from second 0:
-        self._start: int | None = None  # of the buffer
+        # The following positions are indices of audio samples, where index 0 is at 0 s.
+        self._start: int | None = None  # the first sample in the buffer
         self._consumed = 0  # frames have received audio or silence up to here
         self._dropped = 0  # audio before this was discarded unused
         self._newest = 0  # the end of the latest decoded frame
@@ -53,7 +56,8 @@ class AudioPairing(VisualSampler):
 
     @property
     def is_sparse(self) -> bool:
-        return False  # frames decoded in a separate pass would have to wait for all the audio
+        # Skipping frames needs a separate decoding pass, but this sampler needs frames and audio together.
+        return False
 
     def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
         """Buffer a chunk of audio or select from a frame, and yield the frames whose audio is complete."""
@@ -80,21 +84,24 @@ class AudioPairing(VisualSampler):
         return (self._start or 0) + len(self._buffer)
 
     def _append_audio(self, samples: MonoSamples) -> None:
-        """Buffer audio. Raises MediaError if frames have already received silence in its place."""
-        late = samples[: max(0, self._consumed - self._end)]
-        if len(late) and np.abs(late).max() > SILENCE_THRESHOLD:
+        """Append audio to the buffer, and drop the audio that is no longer needed or exceeds the buffer's limit.
+
+        Raises MediaError if audible samples arrive after their frames were already given silence.
+        """
+        late_samples = samples[: max(0, self._consumed - self._end)]
+        if len(late_samples) and np.abs(late_samples).max() > SILENCE_THRESHOLD:
             raise _interleaving_error()
-        start = self._start or 0
+        old_start = self._start or 0
         self._buffer = np.concatenate([self._buffer, samples])
-        oldest = self._end - MAX_AUDIO_BUFFER_SECONDS * self.resampler.rate
-        if oldest > max(start, self._consumed):
-            self._dropped = oldest
-        needed = self._consumed - self._samples_per_frame  # with `every`, the audio of two frames may overlap
-        self._start = max(start, min(needed, self._end), self._dropped)
-        self._buffer = self._buffer[self._start - start :]
+        oldest_allowed = self._end - MAX_AUDIO_BUFFER_SECONDS * self.resampler.rate
+        if oldest_allowed > max(old_start, self._consumed):
+            self._dropped = oldest_allowed
+        first_needed = self._consumed - self._samples_per_frame  # with `every`, the audio of two frames may overlap
+        self._start = max(old_start, min(first_needed, self._end), self._dropped)
+        self._buffer = self._buffer[self._start - old_start :]
 
     def _pop_complete(self) -> Iterator[Frame]:
-        """Yield the frames whose audio is complete or overdue."""
+        """Yield the frames whose audio has arrived, or that have waited for longer than MAX_FRAME_WAIT_SECONDS."""
         until = max(self._end, self._newest - MAX_FRAME_WAIT_SECONDS * self.resampler.rate)
         while self._waiting and self._first_sample(self._waiting[0]) + self._samples_per_frame <= until:
             yield self._pop_frame()

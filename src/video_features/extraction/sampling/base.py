@@ -28,10 +28,10 @@ class AudioExcerpt:
 
 
 class Sampler:
-    """Selects the samples of one time range, and turns them into items: frames or audio excerpts.
+    """Turns the decoded frames or audio of one time range into items: selected frames, or windows of audio.
 
-    All counts are in frames, or for audio in audio samples. Decoding must start no later than the sample that is
-    playing at the start of the range. The defaults of this class suit frames.
+    Counts are in frames for video, and in audio samples for audio. Decoding must start no later than the frame or audio
+    chunk that is playing at the start of the range. The default implementations are for video.
     """
 
     track: Track  # determines the timestamps of the embeddings
@@ -39,13 +39,14 @@ class Sampler:
     pads_tail = False  # whether the sampler pads the last window itself
     can_pad_windows = False  # whether `tail=pad` applies to windows of the selected items
     can_spread_clip = False  # whether setting `extraction_total` would fill a window from a short video
-    has_uneven_steps = False  # whether an item may stand for many others, and lasts as long as all of them
+    # Whether items differ in duration, as with `keyframes` or `min_change`. Pooling then weights them by duration.
+    has_uneven_steps = False
     step_grid: StepGrid | None = None  # the time steps of `every` or `steps`
     makes_clips = False  # whether all items of a time step together form one input of the model
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
     padding_hint: ClassVar[Hint] = Hint("{tail} repeats the last frame to fill the window", tail="pad")
-    rate_hint: AnyHint = ""  # which setting would select more
+    rate_hint: AnyHint = ""  # suggests a setting that would select more frames
 
     def __init__(self, segment: Segment | None) -> None:
         self.segment = segment or Segment()
@@ -79,12 +80,12 @@ class Sampler:
     def iter_step_items(self) -> Iterator[Sequence[int]]:
         """For each step of `step_grid`, yield the indices of its items, in ascending order. They may repeat.
 
-        While the grid still grows, an empty sequence means that the next step is not known yet.
+        While the source's end is still unknown, an empty sequence means that the next step is not known yet.
         """
         raise NotImplementedError
 
     def expected_count(self) -> int:
-        """Return the count that will be selected, according to the track's header."""
+        """Return how many frames or audio samples will be selected, according to the track's header."""
         raise NotImplementedError
 
     @property
@@ -93,11 +94,11 @@ class Sampler:
         return self.track.is_length_stated
 
     def count_items(self, count: int) -> int:
-        """Return the number of frames or excerpts that this many selected samples yield."""
+        """Return how many items (frames or audio windows) result from `count` selected frames or audio samples."""
         return count
 
     def min_samples(self, items: int, *, padded: bool) -> int:
-        """Return the count needed for this many items, optionally assuming a padded tail."""
+        """Return how many frames or audio samples `items` items need. `padded` assumes that `tail` is "pad"."""
         return items
 
     def warnings(self) -> Iterator[str]:

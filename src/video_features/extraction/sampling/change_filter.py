@@ -1,7 +1,7 @@
 """Drops frames that barely differ from the last kept frame, and extends the kept frame's duration instead.
 
-Frames are compared as grids of cell means. Averaging within a cell removes noise. Taking the largest difference of any
-cell, instead of the mean over the frame, lets a small object or one line of text count as much as a cut.
+Each frame is divided into a grid of cells, and each cell is averaged to remove noise. The change between two frames is
+the largest difference in any cell, so that a small object or one line of text can count as much as a cut.
 
 A small word that is replaced by an equally dark word leaves the means unchanged, so single pixels are compared too.
 """
@@ -20,10 +20,13 @@ from PIL import Image
 from ...media import Frame
 from ...media.source import YuvPlanes
 
-MAX_CELLS = 128  # along the longer side: 15 × 15 pixels at 1080p
-MIN_CELL_PIXELS = 8  # codecs preserve the mean of a transform block far better than its detail
-# Editing a word of 14 pixels changes the brightness of some pixel by over half the range. H.264's ringing around text
-# stays below 0.3 at usual quality, and below 0.4 at CRF 35. The weight puts min_change=0.04 between the two.
+# The maximum number of cells along the longer side. At 1080p, a cell then has 15 × 15 pixels.
+MAX_CELLS = 128
+# The minimum side of a cell. Codecs preserve the mean of an 8 × 8 block far better than its detail.
+MIN_CELL_PIXELS = 8
+# A single pixel's change in brightness (0 to 1) is multiplied by this weight before it is compared with `min_change`.
+# With min_change=0.04, a pixel must thus change by 0.4. Editing a word in a 14-pixel font changes some pixel by over
+# 0.5, while H.264 artifacts around text stay below 0.3 at usual quality, and below 0.4 at CRF 35.
 PIXEL_WEIGHT = 0.1
 PIXEL_NOISE = 0.3  # smaller changes of a pixel never count
 LIMITED_RANGES = (219, 224, 224)  # the number of levels that Y, Cb and Cr span in limited-range video
@@ -52,14 +55,15 @@ class ChangeFilter:
     def push(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         for frame in frames:
             summary = summarize_frame(frame)
-            follows_gap = frame.seconds > self._end  # no embedding may cover time that has no frames
+            # Always keep the frame after a timestamp gap, so that the previous frame is not extended across the gap.
+            follows_gap = frame.seconds > self._end
             if self._kept is None or follows_gap or self.has_changed(self._kept[1], summary):
                 yield from self.finish()
                 self._kept = frame, summary
             self._end = frame.end_seconds
 
     def finish(self) -> Iterator[Frame]:
-        """Yield the kept frame, extended to the end of the latest one."""
+        """Yield the last kept frame, extended to cover the frames that were dropped after it."""
         if self._kept is not None:
             frame, _ = self._kept
             self._kept = None
@@ -75,8 +79,9 @@ def measure_pixel_change(before: FrameSummary, after: FrameSummary) -> float:
     """Return the largest difference in the brightness of a pixel, scaled to be comparable with cell changes."""
     if (before.luma.shape, before.luma_range) != (after.luma.shape, after.luma_range):
         return 0.0  # the video's format has changed
-    levels = np.maximum(before.luma, after.luma) - np.minimum(before.luma, after.luma)
-    change = min(1.0, int(levels.max()) / after.luma_range)
+    # The absolute difference, computed so that uint8 cannot wrap around.
+    differences = np.maximum(before.luma, after.luma) - np.minimum(before.luma, after.luma)
+    change = min(1.0, int(differences.max()) / after.luma_range)
     return PIXEL_WEIGHT * change if change >= PIXEL_NOISE else 0.0
 
 
@@ -106,7 +111,7 @@ def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
     y, u, v = (_to_array(plane) for plane in (planes.y, planes.u, planes.v))
     ranges = (255, 255, 255) if layout.is_full_range else LIMITED_RANGES
     cells = np.stack([_reduce(Image.fromarray(plane), grid) for plane in (y, u, v)], axis=-1)
-    black = 0 if layout.is_full_range else 16
+    black = 0 if layout.is_full_range else 16  # limited-range video stores black as 16
     cells -= (black, 128, 128)  # 128 is neutral in Cb and Cr
     cells /= ranges
 
@@ -115,7 +120,8 @@ def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
             array = array.swapaxes(0, 1)
         return np.flip(array, layout.mirrored)
 
-    return FrameSummary(orient(cells), orient(y.copy()), ranges[0])  # the decoder may reuse the plane's memory
+    # Copy the Y plane, because the decoder may reuse its memory.
+    return FrameSummary(orient(cells), orient(y.copy()), ranges[0])
 
 
 def _to_array(plane: Any) -> npt.NDArray[np.uint8]:

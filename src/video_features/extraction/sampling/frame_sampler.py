@@ -20,17 +20,18 @@ from .visual_sampler import SPARSE_RATIO, FrameSource, VisualSampler, get_track_
 
 
 class FrameSampler(VisualSampler):
-    """Selects frames at the ticks of a sampling grid (see `ConstantRate`), or every frame. An image yields itself.
+    """Selects every frame, or one frame for each tick: an evenly spaced sampling time (see `ConstantRate`).
 
-    Only frames that belong to the segment are selected (see `FrameRange`), and at least one if there is any. A tick in
-    the segment that would select a frame outside it gets the nearest frame inside:
+    Only frames inside the segment are selected (see `FrameRange`). A segment that has frames yields at least one frame,
+    and so does a still image. If a tick would select a frame outside the segment, it gets the nearest frame inside:
 
         frames      A B [C D E F G] H I J
         ticks        ^           ^
         selected                 G            not I, as in the full video
 
     Args:
-        keeps_short_video: If a whole video ends before the middle of its first interval, select its last frame.
+        keeps_short_video: If the whole video is shorter than half a sampling interval, and so would yield no frame,
+            select its last frame.
     """
 
     def __init__(
@@ -46,7 +47,9 @@ class FrameSampler(VisualSampler):
         self._early_ticks = range(0)  # ticks in the segment that wait for its first frame
         self._has_all_ticks = False
         self._keeps_short_video = keeps_short_video and self._is_full_video and self._requested_fps is not None
-        self._fallback: Frame | None = None  # until a frame is selected: the latest, extended to the video's start
+        # The frame to yield if the video is too short for any tick: the latest frame, extended back to the video's
+        # start.
+        self._fallback: Frame | None = None
         self._first_frame_seconds: Fraction | None = None  # where the ticks of sampling=first begin
         if self._requested_fps is not None and self.choices.sampling == "first":
             self._first_frame_seconds = get_first_frame_seconds(self.track)
@@ -83,7 +86,7 @@ class FrameSampler(VisualSampler):
     def set_segment(self, segment: Segment) -> None:
         """Move the segment's end, before its last frame is pushed. This is not supported with extraction_total."""
         self.segment, self.frame_range = segment, FrameRange(segment, self.track.fps)
-        vars(self).pop("_ticks", None)
+        vars(self).pop("_ticks", None)  # clears the cached property
 
     def _spread_evenly(self, total: int) -> ConstantRate:
         """Return the grid that spreads `total` frames evenly over the time in which the video has frames."""
@@ -93,9 +96,10 @@ class FrameSampler(VisualSampler):
         if times is not None:
             within = [self.segment.overlap(*covered) for covered in self._covered_ranges(times)]
             seconds = sum((end - start for start, end in within), Fraction(0))
+            # Use the real timestamps if they have gaps or contradict the header.
             if seconds and (len(within) > 1 or not times.matches_header(count, track.fps, total)):
                 return ConstantRate(total / seconds, next(start for start, end in within if start < end))
-        # If the header puts no frames in the segment (coverage 0), decode anyway: it may be wrong.
+        # If the header says that the segment has no frames, assume full coverage: the header may be wrong.
         coverage = self._get_coverage(count) or 1
         return ConstantRate(rate_for_total(total, track.fps, count * coverage), self.segment.start)
 
@@ -124,7 +128,10 @@ class FrameSampler(VisualSampler):
 
     @cached_property
     def _edge_frames(self) -> list[Fraction]:
-        """The start times of the segment's first and last frames, which may replace frames outside it."""
+        """The start times of the frames that may be selected without a tick, and so must not be skipped.
+
+        These are the first and last frames of a segment, or the last frame of a video that is too short for any tick.
+        """
         times = self._try_frame_times() if self._keeps_short_video or not self._is_full_video else None
         if times is None:
             return []
@@ -143,7 +150,7 @@ class FrameSampler(VisualSampler):
         return super()._apply_limit(takewhile(lambda _: self.num_selected != self._total, frames))
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield a decoded frame once for each of the segment's ticks during which it is displayed.
+        """Yield a decoded frame once for each sampling time (tick) in the segment that selects it.
 
         A frame outside the segment passes its ticks to the nearest frame inside. Without a sampling grid, every frame
         inside the segment is yielded once.
@@ -154,16 +161,18 @@ class FrameSampler(VisualSampler):
             return
         end = self._effective_end(sample)
         position = self._locate(sample, end)
-        filled = rate.take_ticks(sample.seconds, end)
-        ticks = _intersect_ticks(filled, self._ticks)
+        frame_ticks = rate.take_ticks(sample.seconds, end)
+        ticks = _intersect_ticks(frame_ticks, self._ticks)
         if ticks:
             self._fallback = None
         elif self._keeps_short_video and not self.num_selected:
             video_start = sample.seconds if self._fallback is None else self._fallback.seconds
             self._fallback = sample.retimed(video_start, end)
-        self._has_all_ticks = filled.stop >= self._ticks.stop
-        grid = ConstantRate(rate.fps, rate.origin)  # a copy, because a gap moves the origin for the later frames
-        if rate.origin < end < sample.end_seconds and self._total is not None:  # the gap gets no frames
+        self._has_all_ticks = frame_ticks.stop >= self._ticks.stop
+        # Copy the grid for this frame, because the code below may move the origin for later frames.
+        grid = ConstantRate(rate.fps, rate.origin)
+        # With extraction_total, no tick may be lost in a timestamp gap, so shift the later ticks past the gap.
+        if rate.origin < end < sample.end_seconds and self._total is not None:
             rate.origin += sample.end_seconds - end
             del self._ticks  # recomputed from the new origin
         if position == RangePosition.BEFORE:
@@ -178,13 +187,13 @@ class FrameSampler(VisualSampler):
     def _fills_early_ticks(self) -> bool:
         """Whether the segment's first frame also fills the ticks that fall on a frame before the segment.
 
-        On its own grid, a segment is like a file whose first frame is late, so such ticks are normally dropped. But
-        extraction_total must reach its count, and sampling=first must start with the first frame.
+        A segment that is sampled as a separate file normally drops such ticks. But extraction_total needs them to reach
+        its count, and sampling=first needs them to start with the first frame.
         """
         return not self._has_own_grid or self._total is not None or isinstance(self._rate, DisplayedRate)
 
     def _select_remaining(self) -> Iterator[Frame]:
-        """Yield the last frame for the remaining ticks, or once if the segment has no tick."""
+        """At the end of the input, yield the last frame for any unused ticks, or once if nothing was selected."""
         fallback = self._fallback
         if fallback is not None and not self._has_ticks(fallback.seconds, fallback.end_seconds):
             yield fallback
@@ -192,14 +201,18 @@ class FrameSampler(VisualSampler):
         if last is not None and self._rate is not None:
             rate = self._rate
             ticks = range(0)
-            if self._has_own_grid:  # every tick before the end of the frame, also one that rounds to a later frame
+            # Also fill a tick that lies within the last frame but would normally select the frame after it.
+            if self._has_own_grid:
                 next_tick_seconds = rate.tick_time(rate.first_tick_from(last.end_seconds))
                 ticks = rate.take_ticks(last.end_seconds, next_tick_seconds)
             yield from self._repeat_at_ticks(last, _intersect_ticks(ticks, self._ticks), rate)
         yield from super()._select_remaining()
 
     def _repeat_at_ticks(self, frame: Frame, ticks: range, grid: ConstantRate) -> Iterator[Frame]:
-        """Yield a frame for these and any early ticks. Lazy, as one frame may be displayed for an hour."""
+        """Yield the frame once per tick, starting with any ticks that have waited for the segment's first frame.
+
+        The result is lazy, because a frame that is displayed for an hour has very many ticks.
+        """
         early = self._early_ticks
         self._early_ticks = range(0)
         return (frame.retimed(grid.tick_time(tick), grid.tick_time(tick + 1)) for tick in chain(early, ticks))
@@ -221,8 +234,8 @@ class FrameSampler(VisualSampler):
             start += inside.start / track.fps if inside else 0
             end = rate.tick_time(rate.first_tick_from(end))
         expected = len(_intersect_ticks(rate.all_ticks(start, end), self._ticks))
-        has_minimum = self._keeps_short_video or not self._is_full_video
-        return max(expected, 1) if coverage and has_minimum else expected
+        selects_at_least_one = self._keeps_short_video or not self._is_full_video
+        return max(expected, 1) if coverage and selects_at_least_one else expected
 
     @property
     def _is_count_declared(self) -> bool:

@@ -20,7 +20,7 @@ from .visual_sampler import SPARSE_RATIO, VisualSampler
 
 
 class IndexSampler(VisualSampler):
-    """The base of samplers that need no ticks."""
+    """The base class of samplers that select frames by frame number instead of by time."""
 
     def _choose_indices(self) -> Indices:
         """Return the numbers of the frames to select, in ascending order. They may repeat."""
@@ -44,16 +44,16 @@ class IndexSampler(VisualSampler):
         return bool(first < stop)
 
     def _find_between(self, seconds: Fraction, end_seconds: Fraction) -> tuple[int, int]:
-        """Return the range of the frames that start in this time."""
+        """Return the frame numbers (first, stop) of the frames that start between these two times."""
         return self._timeline.count_before(seconds), self._timeline.count_before(end_seconds)
 
 
 class StrideSampler(IndexSampler):
-    """Selects the frames 0, N, 2N … of a time range. It scans the file only if the decoder has done so."""
+    """Selects the frames 0, N, 2N … of a time range. Frame timestamps are scanned only if frames are skipped."""
 
     _num_inside = 0  # the frames of the time range so far
     _held: Frame | None = None  # the latest selected frame, whose end is not known yet
-    _end = Fraction(0)  # of the latest frame in the time range
+    _end = Fraction(0)  # the end time of the latest frame in the time range
 
     @property
     def _stride(self) -> int:
@@ -87,7 +87,7 @@ class StrideSampler(IndexSampler):
             _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
 
     def _count_frames(self, sample: Frame) -> int:
-        """Return how many frames of the time range a sample represents: the decoder merges skipped frames."""
+        """Return how many frames a sample stands for. Skipped frames arrive as one placeholder without a size."""
         if sample.size is not None:
             return 1
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
@@ -133,8 +133,11 @@ class ListSampler(IndexSampler):
         return len(self._indices)
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Find a decoded frame's number from its timestamp, and yield the frame for each list entry up to it."""
-        self._effective_end(sample)  # reports gaps
+        """Find a decoded frame's number from its timestamp, and yield the frame as often as the list has it.
+
+        The frame also replaces any earlier listed frames that the decoder has not delivered.
+        """
+        self._effective_end(sample)  # called only to record timestamp gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
         if stop != first + 1:
@@ -146,13 +149,13 @@ class ListSampler(IndexSampler):
             yield self._retime(sample, item)
 
     def _select_remaining(self) -> Iterator[Frame]:
-        """Repeat the last frame in place of any that have a packet, but could not be decoded."""
+        """Repeat the last decoded frame in place of the listed frames at the end that could not be decoded."""
         if self._last is not None:
             for item in range(self.num_selected, len(self._indices)):
                 yield self._retime(self._last, item)
 
     def _retime(self, frame: Frame, item: int) -> Frame:
-        """Return the frame with the times of this entry of the list."""
+        """Return the frame with the start and end times for position `item` in the list. By default, unchanged."""
         return frame
 
 

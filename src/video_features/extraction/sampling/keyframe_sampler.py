@@ -1,7 +1,7 @@
 """Selects keyframes, skipping those that are too close and adding frames where they are too far apart.
 
-Frames are added at intervals of the maximum gap. If that leaves only a short step before the next keyframe, the last of
-them moves back by half an interval, which also saves decoding. With gaps of 2 to 6 frames:
+Between distant keyframes, frames are added at intervals of the maximum gap. If the last added frame would be too close
+to the next keyframe, it is moved back by half an interval. For a minimum gap of 2 frames and a maximum of 6:
 
     frames      K K . . K . . . . . . . . . K . . . . . . K . .      K: keyframe
     selected    x       x           x       x     x       x
@@ -46,8 +46,8 @@ class _Plan:
 class KeyframeSampler(VisualSampler):
     """Selects the first frame of the segment, and from there on keyframes (see `KeyframeSelector`).
 
-    If the file has a packet index, the selection runs ahead on its timestamps, so that the decoder can skip all other
-    frames. Otherwise, the same selection runs on the decoded frames.
+    If the file has a packet index, the frames are chosen in advance from its timestamps, so that the decoder can skip
+    all other frames. Otherwise, the same rule is applied to the frames as they are decoded.
     """
 
     def __init__(self, settings: VisualSettings, frames: FrameSource) -> None:
@@ -83,7 +83,7 @@ class KeyframeSampler(VisualSampler):
 
     @cached_property
     def _followed_plan(self) -> _Plan | None:
-        """The plan, if the decoder skips frames. Otherwise, it is not worth indexing the file."""
+        """The precomputed selection, or None if every frame is decoded anyway, so that planning would save nothing."""
         if not isinstance(self.track, VideoFileTrack):
             return None
         if self.track.skips_frames:
@@ -99,13 +99,15 @@ class KeyframeSampler(VisualSampler):
             for frame in planner._select_from_times(times):
                 plan.starts.append(frame.seconds)
                 plan.ends.append(frame.end_seconds)
-        except MediaError as error:  # it must fail only this feature, not the decoder that asks for the plan
+        # Raise the error later. The decoder calls this method, and an error here would fail all features that share it.
+        except MediaError as error:
             return _Plan(error=error)
         self._gaps_found = planner._gaps_found
         return plan
 
     def _select_from_times(self, times: FrameTimes) -> Iterator[Frame]:
-        """Run the selection on timestamps alone, from shortly before the segment, whose start may snap to a frame."""
+        """Select frames from their timestamps alone, without decoding."""
+        # Begin two frames early, because the segment's start may be rounded to an earlier frame.
         first = max(0, bisect_left(times.starts, self.segment.start) - 2) if self.segment.start else 0
         for index in range(first, len(times.starts)):
             start, end = times.start_of(index), times.start_of(index + 1)
@@ -138,7 +140,8 @@ class KeyframeSampler(VisualSampler):
 
     def _select_last(self) -> Iterator[Frame]:
         yield from self._selector.finish()
-        yield from super()._select_remaining()  # a segment in which no frame starts
+        # If no frame starts within the segment, this yields the frame that is on screen during the segment.
+        yield from super()._select_remaining()
 
 
 def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | None:
@@ -151,7 +154,8 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
         log_once("keyframes: other frames are decoded too, as another feature of this run needs them")
         return None
 
-    @cache  # the plans are merged, as there is one for each of a video's segments
+    # Each segment of the video has its own sampler, so merge their planned frames into one sorted list.
+    @cache
     def get_starts() -> list[Fraction] | None:
         starts = []
         for plan in [sampler._plan for sampler in keyframe_samplers]:
@@ -168,10 +172,10 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
 
 
 class KeyframeSelector:
-    """Selects from consecutive frames, starting with the first. Each selected frame is extended to the next one.
+    """Selects the first frame, then keyframes that are at least `min_gap` seconds apart, and fills long gaps.
 
-    It holds at most three frames, and yields a frame once its end is known. A step exceeds `max_gap` (seconds) only
-    where a single frame is displayed for that long.
+    Each selected frame is extended to the start of the next selected frame, and is yielded once that time is known.
+    Selected frames are at most `max_gap` seconds apart, unless a single frame is displayed for longer.
     """
 
     def __init__(self, min_gap: Fraction, max_gap: Fraction) -> None:
@@ -181,10 +185,11 @@ class KeyframeSelector:
         # Candidates for filling a gap: the frames displayed `max_gap` / 2 and `max_gap` after the selected frame.
         self._halfway: Frame | None = None
         self._overdue: Frame | None = None
-        self._end = Fraction(0)  # of the latest frame
+        self._end = Fraction(0)  # the end time of the latest frame
 
     def push(self, frame: Frame) -> Iterator[Frame]:
         self._end = frame.end_seconds
+        # If the gap is already too long, the halfway frame will be selected, so measure the distance from there.
         previous = self._halfway if self._overdue else self._selected
         if previous is None or (frame.is_keyframe and frame.seconds - previous.seconds >= self._min_gap):
             yield from self._fill_gap()
@@ -193,7 +198,7 @@ class KeyframeSelector:
             yield from self._select(added)
 
     def finish(self) -> Iterator[Frame]:
-        """Yield the remaining frames. A frame that is pushed afterward counts as the first."""
+        """Yield the remaining frames, and reset the selector, so that the next pushed frame is always selected."""
         yield from self._fill_gap()
         last = self._selected
         self._selected = self._halfway = None
@@ -201,9 +206,10 @@ class KeyframeSelector:
             yield last.retimed(last.seconds, self._end)
 
     def _update_candidates(self, frame: Frame) -> Frame | None:
-        """Record a frame as the halfway or the overdue candidate, if it is the first frame to qualify.
+        """Update the two candidates for filling a long gap between keyframes, and return a frame to select, if any.
 
-        Return the overdue frame once the gap is too long for the halfway frame to bridge. Otherwise, return None.
+        `_halfway` is displayed `max_gap` / 2 after the last selected frame, and `_overdue` a full `max_gap` after it.
+        `_overdue` is returned once selecting `_halfway` instead would still leave a gap of more than `max_gap`.
         """
         if self._selected is None or frame is self._selected:
             return None

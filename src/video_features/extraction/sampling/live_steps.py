@@ -1,7 +1,7 @@
 """Selects the frames of `every` from a live source, whose frame times are known only as they arrive.
 
-The steps are laid out as if the video ended with the latest frame. Once later frames can no longer change a step, it
-yields its frames. Unlike in a file, windows that overlap do not share them:
+The time steps are computed as if the video ended with the latest frame. A step's frames are yielded once later frames
+can no longer change the step. Unlike for a file, a frame that two windows share is yielded twice:
 
     frames     0 1 2 3 4 5 …              every=2f, window=4f
     items      0 1 2 3                    after frame 3
@@ -29,10 +29,10 @@ from .visual_sampler import FrameSource, VisualSampler
 
 
 class LiveStepSampler(VisualSampler):
-    """Holds the frames from the start of the next window on.
+    """Buffers the frames of a live source, and yields each time step's frames once its window is complete.
 
     Args:
-        layout: For a clip model, its clip. For a frame model, what would select the frames if there were no steps.
+        layout: For a clip model, the layout of its clips. For a frame model, the sampler that it uses without `every`.
     """
 
     step_grid: StepGrid
@@ -47,7 +47,8 @@ class LiveStepSampler(VisualSampler):
         self._step = 0  # the next step to yield
         self._held: deque[Frame] = deque()
         self._sampled = np.zeros(0)  # for a frame model: the positions of the held frames that it samples
-        self._readers: list[deque[range]] = []  # for each `iter_step_items`, the steps that it has yet to yield
+        # One queue for each iterator of `iter_step_items`, with the item indices of the steps that it has yet to yield.
+        self._readers: list[deque[range]] = []
 
     @property
     def end_seconds(self) -> Fraction | None:
@@ -62,7 +63,7 @@ class LiveStepSampler(VisualSampler):
         return (steps.popleft() if steps else () for _ in itertools.count())
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        self._effective_end(sample)  # reports gaps
+        self._effective_end(sample)  # called only to record timestamp gaps
         self._hold(sample)
         self.step_grid.set_extent(self._timeline.start, self._timeline.end)
         while self.step_grid.is_settled(self._step):

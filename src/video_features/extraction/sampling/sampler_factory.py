@@ -38,7 +38,8 @@ from .step_samplers import (
 from .timeline import StepGrid, get_audio_extent, get_timeline
 from .visual_sampler import FrameSource, VisualSampler, get_requested_fps
 
-MAX_STREAMED_SECONDS = 120  # of a step or window, since the audio of a few of them is held in memory
+# The longest step or window that is cut during decoding. The audio of several steps is then held in memory.
+MAX_STREAMED_SECONDS = 120
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -142,7 +143,7 @@ class SamplerFactory:
         return AudioStepSampler(grid, window, audio, segment, self.settings)
 
     def _can_stream_steps(self) -> bool:
-        """Return False if the length of the audio is needed in advance, as for the middle of a segment."""
+        """Return whether audio can be cut into time steps during decoding, without knowing its length in advance."""
         every, window = self._choices.every, self._choices.window
         if every is None or any(get_segmentation_settings(self.settings)):
             return False

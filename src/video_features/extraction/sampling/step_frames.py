@@ -1,4 +1,4 @@
-"""Which frames a time step uses. Their numbers ascend, and may repeat or lie outside the video."""
+"""Chooses the frame numbers of each time step. The numbers ascend, and may repeat or lie outside the video."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from .timeline import EPSILON, FrameTimeline, Indices, StepGrid, round_down, rou
 
 @dataclass(frozen=True, kw_only=True)
 class ClipLayout:
-    """For clip models: a step has `length` frames that are spread over its window.
+    """Describes how a clip model's `length` input frames are spread over the window of a time step.
 
     Attributes:
         extra_frames: Further frames at the same spacing, such as the frame that completes I3D's last flow field.
@@ -36,7 +36,7 @@ class ClipLayout:
 
     @property
     def default_window(self) -> Length | None:
-        """The length of the model's own clip."""
+        """The duration of the model's native clip, or None if clips are stretched to cover their windows."""
         if self.choices.spreads_clips:
             return None
         if self.fps is not None:
@@ -46,7 +46,8 @@ class ClipLayout:
     def choose_frames(self, grid: StepGrid, step: int) -> Indices:
         """Return the frame numbers of a step's clip. The window is divided into equal parts, one for each frame."""
         choices = self.choices
-        starts = self.slots / self.length  # of equal parts of the window
+        # The start and the middle of each part, as fractions of the window.
+        starts = self.slots / self.length
         middles = starts + 0.5 / self.length
         if choices.sampling == "linspace":
             frames = self._spread_from_first_to_last(grid, step)
@@ -54,7 +55,8 @@ class ClipLayout:
             frames = round_down(grid.locate_frames(step, starts))
         elif choices.spreads_clips:
             frames = round_down(grid.locate_frames(step, middles))
-        elif self.fps is not None:  # between two frames, the fps filter takes the earlier one
+        # Match FFmpeg's fps filter, which takes the earlier frame if a time falls on the boundary of two frames.
+        elif self.fps is not None:
             frames = round_up(grid.locate_frames(step, middles)) - 1
         else:  # every Nth frame, from the one nearest to the window's start
             frames = round_down(grid.locate_frames(step, starts) + 0.5)
@@ -79,9 +81,10 @@ def choose_sampled_frames(grid: StepGrid, step: int, sampled: Any) -> Indices:
 
 
 def locate_sampled_frames(timeline: FrameTimeline, frames: Iterable[Frame]) -> Any:
-    """Return the position of each sampled frame: its start, or its tick if it was already displayed then."""
+    """Return the sampling time of each frame as a fractional frame number, clamped to that frame's display time."""
     times = array("d")
     for frame in frames:
         times.extend([float(frame.source_seconds), float(frame.seconds)])
     starts, ticks = timeline.to_positions(times).reshape(-1, 2).T
+    # Stay clearly below the next frame number, because `round_down` adds EPSILON.
     return ticks.clip(starts, starts + 1 - 10 * EPSILON)

@@ -1,4 +1,4 @@
-"""Selects what a model needs for the windows of `every` and `steps`.
+"""The samplers for `every` and `steps`, which select the frames or audio in the window of each time step.
 
 A sampler yields each needed frame once, and `iter_step_items` says which of these items each step uses:
 
@@ -76,7 +76,7 @@ class FrameStepSampler(VisualStepSampler):
     """For frame models: a step has the sampled frames in its window, or else the frame at the window's middle.
 
     Args:
-        sampler: What would select the frames if there were no steps.
+        sampler: The sampler that the model would use without `every` or `steps`.
     """
 
     def __init__(self, settings: VisualSettings, frames: FrameSource, sampler: VisualSampler) -> None:
@@ -121,7 +121,7 @@ class ClipStepSampler(VisualStepSampler):
 
 
 class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
-    """For clips with audio. An item is a frame with its part of the audio, identified by its first audio sample."""
+    """For audio-visual clip models: selects each step's frames, and pairs every frame with its part of the audio."""
 
     def __init__(
         self, settings: VisualSettings, frames: FrameSource, clip: ClipLayout, audio: AudioTrack, *, sample_rate: int
@@ -142,7 +142,7 @@ class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
 
     @cached_property
     def _items(self) -> Indices:
-        """The first sample and the frame of each item, as (2, items)."""
+        """An array (2, items): row 0 has the index of each item's first audio sample, and row 1 its frame number."""
         frames: dict[int, int] = {}
         for step in range(self.step_grid.count):
             frames.update(zip(self._get_step_samples(step).tolist(), self._get_step_frames(step).tolist(), strict=True))
@@ -182,11 +182,12 @@ class SilentTrack:
 
 
 class _StepAudio(NamedTuple):
-    """The samples of a step's window, counted from 0 s, and how the model cuts them."""
+    """The audio of one time step: sample indices `first` to `stop` from 0 s, and the model's `window` over them."""
 
     first: int
     stop: int
-    length: int  # includes the silence that fills a single spectrogram frame
+    # At least one spectrogram frame. Shorter audio is padded with silence.
+    length: int
     window: AudioWindow
 
     @property
@@ -195,10 +196,10 @@ class _StepAudio(NamedTuple):
 
 
 class AudioStepSampler(AudioSampler):
-    """Cuts each step's window into the model's excerpts, as if it were a file. Missing audio is silence."""
+    """Cuts the audio of each time step into model inputs, as if it were a separate file. Missing audio is silence."""
 
     step_grid: StepGrid
-    _knows_end = True  # False while the grid grows
+    _knows_end = True  # False while the length of the audio is still unknown
 
     def __init__(
         self, grid: StepGrid, window: AudioWindow, track: AudioTrack, segment: Segment | None, settings: FeatureSettings
@@ -206,7 +207,8 @@ class AudioStepSampler(AudioSampler):
         super().__init__(window, track, segment, None if isinstance(track, SilentTrack) else settings)
         self.step_grid = grid
         self.num_selected = self._count_grid_samples()
-        self._step = 0  # the next excerpt is number `_window_index` of this step
+        # The time step that is being cut. `_window_index` counts the model inputs within this step.
+        self._step = 0
 
     @property
     def tracks(self) -> Sequence[Track]:
@@ -251,7 +253,7 @@ class AudioStepSampler(AudioSampler):
         return _StepAudio(first, stop, length, window)
 
     def _cut_windows(self, samples: MonoSamples, *, is_last: bool = False) -> Iterator[AudioExcerpt]:
-        """Buffer the next resampled samples, and yield the excerpts that they complete, step by step.
+        """Buffer the next resampled samples, and yield each model input (excerpt) whose audio is now complete.
 
         All positions are sample indices, counted from 0 s. With `is_last`, audio that is still missing is silence.
         """
@@ -265,11 +267,12 @@ class AudioStepSampler(AudioSampler):
             audio = self._get_step_audio(self._step)
             first = audio.first + audio.window.shifted_start(self._window_index, audio.length)
             stop = min(first + audio.window.size, audio.first + audio.length)
+            # If the next excerpt is incomplete, drop the audio that is no longer needed, and wait for more.
             if not is_last and (stop > buffer_end or not self._is_settled(self._step)):
                 self._buffer = self._buffer[max(0, self._find_first_needed(first) - buffer_start) :]
                 return
             excerpt = read_samples(self._buffer, first - buffer_start, stop - first)
-            excerpt[audio.stop - first :] = 0
+            excerpt[audio.stop - first :] = 0  # mute the samples after the end of the step's window
             _mute_outside(excerpt, first, self.step_grid, rate)
             yield make_excerpt(audio.window, self._window_index, excerpt, audio.length, Fraction(audio.first, rate))
             self._window_index += 1
@@ -299,7 +302,7 @@ class AudioStepSampler(AudioSampler):
 
 
 class StreamingAudioStepSampler(AudioStepSampler):
-    """For `every` without video: extends the grid during decoding, which spares a pass to find the audio's end.
+    """For `every` on audio without video: adds time steps while decoding, so the audio is decoded only once.
 
     The end of the audio shortens the last step, and may move that step's window. So a step is cut only when both the
     step and its window have been decoded.
@@ -321,7 +324,8 @@ class StreamingAudioStepSampler(AudioStepSampler):
         self._source = source
         self._decoded_end = Fraction(0)
         self._next_check_seconds = Fraction(0)  # the end of the next step
-        self._pending: list[MonoSamples] = []  # joined once per step, since the buffer is long
+        # New audio. It is appended to the buffer only once per step, because appending copies the long buffer.
+        self._pending: list[MonoSamples] = []
 
     @property
     def end_seconds(self) -> Fraction | None:
@@ -336,7 +340,7 @@ class StreamingAudioStepSampler(AudioStepSampler):
         super().check_start(end, tolerance_seconds=tolerance_seconds)
 
     def push(self, sample: AudioChunk) -> Iterator[AudioExcerpt]:
-        """Buffer a chunk of audio. When it completes a step, extend the grid and yield the finished excerpts."""
+        """Buffer a chunk of audio. If it completes a time step, yield the audio windows of the completed steps."""
         if self._start_seconds is None:
             self._start_seconds = sample.seconds
         self._decoded_end = sample.end_seconds
@@ -353,7 +357,7 @@ class StreamingAudioStepSampler(AudioStepSampler):
         grid.set_extent(self._start_seconds, earliest_end)
         if not grid.count or grid.is_settled(self._step):
             yield from self._cut_windows(self._take_pending())
-            self.is_done = False
+            self.is_done = False  # `_cut_windows` has taken the audio decoded so far for the whole track
         if grid.count:
             self._next_check_seconds = grid.start + (self._step + 1) / grid.steps_per_second
 

@@ -31,8 +31,10 @@ from ...settings.sampling_choices import SamplingChoices
 
 Indices = npt.NDArray[np.intp]
 
-EPSILON = 1e-8  # seconds or frames: more than the error of float64 in a day of video, and less than any time base
-MAX_CODEC_PADDING_SECONDS = Fraction(1, 4)  # fills the last frame of audio, and must not start another step
+# A tolerance in seconds or frames. It exceeds float64's error in a day of video, and is below any timestamp unit.
+EPSILON = 1e-8
+# Codecs pad the end of the audio by up to this much. The padding must not create an extra time step.
+MAX_CODEC_PADDING_SECONDS = Fraction(1, 4)
 # A step and its window are aligned at this fraction of their lengths.
 ANCHOR_SHARES = {"start": Fraction(0), "center": Fraction(1, 2), "end": Fraction(1)}
 
@@ -49,7 +51,8 @@ class FrameTimeline:
     """
 
     def __init__(self, times: FrameTimes, fps: Fraction, rounding: Fraction, *, is_predicted: bool = False) -> None:
-        self.is_predicted = is_predicted  # from the packets of a format that has no index of its frames
+        # True if the times were inferred from packets, because the file format has no index of its frames.
+        self.is_predicted = is_predicted
         self.fps = fps
         self.count = len(times.starts)
         self.start = times.start_of(0)
@@ -62,7 +65,8 @@ class FrameTimeline:
     def _round_end(self, end: Fraction) -> Fraction:
         """Snap the end to `count / fps` after the start, if rounded timestamps explain the difference.
 
-        The last frame's start may be rounded (one `_rounding`), and its duration may be truncated (two more).
+        The tolerance is 3 × `_rounding`: rounding can move the last frame's start by `_rounding`, and truncation can
+        shorten its duration by twice as much.
         """
         regular_end = self.start + self.count / self.fps
         return regular_end if abs(end - regular_end) <= 3 * self._rounding else end
@@ -71,7 +75,7 @@ class FrameTimeline:
         return self.times.start_of(index)
 
     def to_positions(self, seconds: Any) -> Any:
-        """Convert a time or an array of times. A time that misses a frame's start only by rounding is that start."""
+        """Convert seconds to fractional frame numbers. A time within rounding error of a frame's start snaps to it."""
         seconds = np.asarray(seconds, np.float64)
         edges = self._edges
         indices = np.maximum(edges.searchsorted(seconds + self._tolerance, "right") - 1, 0)
@@ -103,11 +107,11 @@ class FrameTimeline:
 
 
 class GrowingTimeline(FrameTimeline):
-    """The times of the frames that a live source has delivered so far, in 8 bytes each. It has no time ranges."""
+    """The timeline of a live source, which grows as frames arrive. It does not support segments."""
 
     def __init__(self, fps: Fraction, rounding: Fraction) -> None:
         super().__init__(FrameTimes([], Fraction(0)), fps, rounding)
-        self._storage = np.zeros(2)  # of `_edges`, with room to grow
+        self._storage = np.zeros(2)  # `_edges` is a view of this array, which has room to grow
 
     def append(self, frame: Frame) -> None:
         if not self.count:
@@ -153,7 +157,7 @@ def _predict_times(track: FrameTrack) -> FrameTimes | None:
 
 
 def get_first_frame_seconds(track: FrameTrack) -> Fraction:
-    """Return when the first frame appears. The first call decodes it: in an AVI, it may be later than declared."""
+    """Return the time of the first frame. The frame is decoded once, as an AVI header may give too early a time."""
     if not isinstance(track, VideoFileTrack):
         return track.start_seconds
     if track not in _first_frames:
@@ -164,7 +168,7 @@ def get_first_frame_seconds(track: FrameTrack) -> Fraction:
 
 
 def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, Fraction]:
-    """Return when the audio starts and ends. The first call decodes it, since a header may only estimate the end."""
+    """Return the audio's start and end. The first call decodes the track, as a header may only estimate the end."""
     if track not in _audio_extents:
         start = None
         end = Fraction(0)
@@ -177,7 +181,7 @@ def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, 
 
 
 def trim_codec_padding(track: AudioTrack, decoded_end: Fraction) -> Fraction:
-    """Return the end of the audio in seconds."""
+    """Return the declared end of the audio if `decoded_end` exceeds it only by codec padding, or else `decoded_end`."""
     declared = track.end_seconds
     if track.is_length_stated and declared and declared < decoded_end < declared + MAX_CODEC_PADDING_SECONDS:
         return declared
@@ -185,12 +189,16 @@ def trim_codec_padding(track: AudioTrack, decoded_end: Fraction) -> Fraction:
 
 
 def get_timestamp_rounding(track: FrameTrack) -> Fraction:
-    """Return by how many seconds the timestamps of a constant rate may be off: Matroska stores 2/3 s as 667 ms."""
+    """Return the largest rounding error of a constant-rate track's timestamps, in seconds.
+
+    For example, Matroska stores 2/3 s as 667 ms.
+    """
     if not isinstance(track, VideoFileTrack) or not track.has_constant_rate or not track.stream.time_base:
         return Fraction(0)
     time_base = Fraction(track.stream.time_base)
     ticks_per_frame = 1 / track.fps / time_base
-    is_rounded = ticks_per_frame.denominator != 1 and time_base <= Fraction(1, 600)  # QuickTime's; others count frames
+    # QuickTime's 1/600 s is the coarsest time base that measures time. Coarser time bases count frames.
+    is_rounded = ticks_per_frame.denominator != 1 and time_base <= Fraction(1, 600)
     return time_base / 2 if is_rounded else Fraction(0)
 
 
@@ -212,16 +220,16 @@ class Interval(NamedTuple):
     in_frames: bool
 
     def get_point(self, share: Any) -> Any:
-        """Return the start for a share of 0, the end for 1, and so on. Takes arrays too."""
+        """Return the point at the fraction `share` of the interval: 0 is the start, and 1 the end. Takes arrays too."""
         return self.start + share * (self.end - self.start)
 
 
 class StepGrid:
-    """The time steps of one time range, and the window of each. Later steps never have earlier windows.
+    """Divides a time range into steps, and gives each step the window that the model sees. Windows are in order.
 
     Args:
         extent: The start and end of the video, or else of the audio, in seconds.
-        timeline: None without video. No length may then be in frames.
+        timeline: The times of the frames. None if there is no video; `every` and `window` must then be in seconds.
         default_window: Applies unless the user has set `window`. With None, each window equals its step.
 
     Attributes:
@@ -248,7 +256,7 @@ class StepGrid:
         self.set_extent(*extent)
 
     def set_extent(self, start: Fraction, end: Fraction) -> None:
-        """Lay out the steps for a source of this extent."""
+        """Compute the time steps for a source that lasts from `start` to `end` seconds."""
         choices, segment, timeline = self._choices, self._segment, self._timeline
         self.start, self.end = segment.overlap(start, end)
         self.source_end = end
@@ -277,7 +285,7 @@ class StepGrid:
         return (step + 1) * self._step.amount <= length and self.locate_seconds(step)[1] <= self.end + EPSILON
 
     def get_start(self, step: int) -> Fraction:
-        """Return the start of a step in seconds, or for `count`, the end of the last one."""
+        """Return the start of a step in seconds. For `step == count`, return the end of the last step."""
         if step == self.count:
             return self.end
         if self._step.in_frames:
@@ -285,7 +293,7 @@ class StepGrid:
         return self.start + step * self._step.amount
 
     def locate_frames(self, step: int, shares: npt.ArrayLike) -> Any:
-        """Return the frame positions at these shares of a step's window, from 0 for its start to 1 for its end."""
+        """Return the fractional frame numbers at `shares` of a step's window, where 0 is its start and 1 its end."""
         window = self._get_window(step)
         points = window.get_point(np.asarray(shares))
         return points if window.in_frames else self.timeline.to_positions(points)
@@ -298,7 +306,7 @@ class StepGrid:
         return (self.timeline.to_seconds(start), self.timeline.to_seconds(end)) if in_frames else (start, end)
 
     def clamp_frames(self, indices: Any) -> Any:
-        """Replace frames outside the time range by its first or last one."""
+        """Clamp frame numbers to the first and last frames of the time range."""
         return np.clip(indices, self.frames[0], self.frames[-1])
 
     def _get_first_frame(self, step: int) -> int:
@@ -317,9 +325,10 @@ class StepGrid:
         share = ANCHOR_SHARES[self._anchor]
         anchor = interval.get_point(share)
         if window.in_frames and not in_frames:
-            # A time range may start while a frame before its first one is displayed.
+            # At the start of the time range, an earlier frame may still be on screen. Do not anchor at that frame.
             anchor = max(self.timeline.to_positions(anchor), self.frames.start)
         start = float(anchor - share * window.amount)
         if window.in_frames and self._anchor == "center":
-            start = float(round_up(start - 0.5))  # whole frames, the earlier in a tie: 16 around k are k − 8 … k + 7
+            # Round to a whole frame, with ties going down. A window of 16 frames around frame k is k − 8 … k + 7.
+            start = float(round_up(start - 0.5))
         return Interval(start, start + window.amount, window.in_frames)

@@ -1,4 +1,4 @@
-"""The base class of the samplers of frames: time ranges, timestamp gaps, and what happens to a selected frame."""
+"""The base class of frame samplers. It handles time ranges, timestamp gaps, `box` and `min_change`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ from ..preprocessing.image_transform import pad_to_square
 from .base import Sampler
 from .change_filter import ChangeFilter
 
-SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
+# If at most one in this many frames is selected, the decoder may skip the other frames.
+SPARSE_RATIO = 2
 HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
 
 
@@ -35,7 +36,8 @@ class FrameSource:
     Attributes:
         segment: The time range, or None for the whole video.
         read_frame_times: Returns the presentation times, and may scan the file. Without it, the header is trusted.
-        has_own_grid: Sample the segment as if it were a separate file, instead of on the grid of the full video.
+        has_own_grid: Count the sampling times from the segment's start, as in a separate file, and not from the video's
+            start.
     """
 
     track: FrameTrack
@@ -45,7 +47,9 @@ class FrameSource:
 
 
 class VisualSampler(Sampler):
-    """Selects every frame of the segment (see `FrameRange`), or else the frame on screen. Subclasses select fewer.
+    """Selects every frame of the segment (see `FrameRange`). Subclasses select fewer frames.
+
+    If no frame starts within the segment, the frame that is on screen during the segment is selected.
 
     With `min_change`, the selected frames then pass through a `ChangeFilter`. Frames are counted before the filter.
 
@@ -94,7 +98,7 @@ class VisualSampler(Sampler):
 
     @property
     def has_rate(self) -> bool:
-        """Whether frames are selected at the ticks of a sampling grid."""
+        """Whether frames are selected at evenly spaced times, as with `extraction_fps`."""
         return False
 
     @property
@@ -150,7 +154,7 @@ class VisualSampler(Sampler):
             yield self._last
 
     def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
-        """Return the position of a frame that ends at `end`, and remember the frame if the segment displays it."""
+        """Return whether a frame is before, inside or after the segment. If it is visible there, keep it in `_last`."""
         position = self.frame_range.position(sample.seconds, end)
         start = self.frame_range.effective_start(sample.seconds, end)
         is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)
@@ -186,7 +190,7 @@ class VisualSampler(Sampler):
 
     @property
     def _is_count_declared(self) -> bool:
-        """Whether the count follows from the header, without the timestamps."""
+        """Whether the number of selected frames can be computed from the header alone, without the timestamps."""
         return self.track.has_constant_rate or self.segment == Segment()
 
     def describe(self, count: int) -> str:
@@ -204,12 +208,15 @@ class VisualSampler(Sampler):
             yield to_message(self._gaps_found.describe("video", "it gets no embeddings"), hints=[HOLD_HINT])
 
     def _new_gap_finder(self) -> GapFinder | None:
-        """Return None if the track cannot have gaps. Only some kinds of track provide `has_gap`."""
+        """Return a detector of timestamp gaps, or None for a kind of track that cannot have gaps."""
         has_gap = getattr(self.track, "has_gap", None)
         return None if has_gap is None else GapFinder(self.track.fps, has_gap)
 
     def _effective_end(self, frame: Frame) -> Fraction:
-        """Return the time until which a frame is repeated. Raises MediaError if a gap follows and gaps=fail."""
+        """Return the end time of a frame, applying the setting `gaps` if a timestamp gap follows the frame.
+
+        "skip" ends the frame before the gap, "hold" extends it across the gap, and "fail" raises MediaError.
+        """
         if self._gap_finder is None:
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
@@ -231,7 +238,8 @@ def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     try:
         if not frame_samplers or not all(sampler.is_sparse for sampler in frame_samplers):
             return None
-    except MediaError:  # the frames cannot be counted; decoding then fails too, for this feature only
+    # The frames cannot be counted. The error recurs during decoding, where it fails only the affected feature.
+    except MediaError:
         return None
     return lambda seconds, end_seconds: any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
 

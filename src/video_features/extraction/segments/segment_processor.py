@@ -1,6 +1,6 @@
 """Turns the samples of one continuous time range, a whole source or one segment, into embeddings.
 
-Its items move through the models of each stream as chunks, windows and batches:
+Frames are preprocessed in chunks, and then grouped into the windows of each model. For I3D's flow stream:
 
     frames     0 1 2 3 | 4 5 6 7 | 8 9        each chunk is preprocessed by one task
     flow       0 1 2 3 | 4 5 6 7 | 8          windows of 2 frames, step 1: one flow field per pair
@@ -60,7 +60,7 @@ class Inference:
 
 
 class SegmentProcessor:
-    """Samples a time range and feeds it to the chain of each stream: `push` every sample, then `end` and `drain`.
+    """Computes the embeddings of one time range. `push` every decoded sample, then call `end` and `drain`.
 
     These methods are lazy: their results must be iterated. `on_frame` sees each frame before its embedding is yielded.
     """
@@ -145,9 +145,13 @@ class SegmentProcessor:
                 yield from self._push_items(self._items)
 
     def _choose_chunk_size(self, first: InputItem) -> int:
-        """Use smaller chunks for large frames: a chunk is decoded before its memory is reserved."""
+        """Return how many items to preprocess together.
+
+        Large frames get smaller chunks, because a whole chunk is decoded before it counts against the memory limit.
+        """
         frame_bytes = max(1, estimate_frame_bytes([first]))
-        if self._is_sparse:  # such frames arrive slowly, so each is sent on without waiting for the next
+        # Sparsely sampled frames arrive slowly, so preprocess each frame at once.
+        if self._is_sparse:
             return 1
         preferred = max((host.choose_chunk_size(first) for host in self._first_hosts), default=1)
         max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
@@ -169,7 +173,10 @@ class SegmentProcessor:
         return self._defer_padded(key, embeddings)
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
-        """Yield the embeddings, but delay each padded embedding until the next: `drain` may drop it if it is last."""
+        """Yield the embeddings, but hold back a padded embedding until another embedding follows.
+
+        `drain` may have to drop a padded last embedding, so that all streams have the same length.
+        """
         for embedding in embeddings:
             self._counts[key] += 1
             if key in self._padded:
@@ -181,10 +188,11 @@ class SegmentProcessor:
 
 
 class StreamChain:
-    """Runs a stream's model on one video. Used like `SegmentProcessor`.
+    """Runs one stream's model on one time range. `push` the items, then call `end` and `drain`.
 
-    It yields embeddings in order, and holds at most one window of items and a few batches. With `Stream.over`, items
-    first pass through that stream's own chain, whose `consumers` are this stream and any after it.
+    It yields embeddings in order, and holds at most one window of items and a few batches. If the stream consumes
+    another stream (`Stream.over`), as I3D consumes optical flow, the items first pass through an upstream
+    `StreamChain`. `consumers` lists the streams downstream of this stream, nearest first.
     """
 
     def __init__(
@@ -198,7 +206,7 @@ class StreamChain:
         window = stream.window
         if stream.over is not None:  # the items between windows are skipped upstream
             window = replace(window, step=min(window.step, window.size))
-        # A consumer of single items does not constrain this model, which can then run in full batches.
+        # If the next model takes one item at a time, it needs every output, so this model can run in full batches.
         self._next_window = None if consumer is None or consumer.window == Window() else consumer.window
         self._planner: WindowPlanner | ClipPlanner
         if sampler.makes_clips:
@@ -226,12 +234,14 @@ class StreamChain:
 
     @property
     def _first(self) -> StreamChain:
-        """The chain whose items are the frames or excerpts."""
+        """The most upstream chain, which receives the frames or the audio."""
         return self if self._upstream is None else self._upstream._first
 
     def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
-        """Add frames or excerpts, and return the embeddings that are ready."""
-        raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
+        """Add frames or audio windows, and return the embeddings that are ready."""
+        # Checking once per decoded frame is not enough: a long still frame may be sampled many thousand times.
+        raise_if_stopped()
+        # A model with a margin needs context before the first item, so that item is repeated.
         if self._margin and items:
             before = [] if self._last else [items[0]] * self._margin
             self._last = [items[-1]]
@@ -276,20 +286,20 @@ class StreamChain:
         self._running.clear()
 
     def _push_last(self, items: Sequence[InputItem], planner: WindowPlanner) -> Iterator[TimedEmbedding]:
-        """Add the last items if a window needs them, and then the repeated items for a margin or for tail=cycle."""
+        """Push the final items if any window needs them. Then add the repeats for the end margin or for tail=cycle."""
         stream = self._stream
-        before = planner.num_offered
-        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
+        num_before = planner.num_offered
+        completes_window = self._count_windows(num_before + len(items)) > self._count_windows(num_before)
         if completes_window or stream.window.tail != "drop" or stream.window.spare:
             yield from self.push(items)
         if self._last:
             yield from self.push(self._last * self._margin)
-        count = stream.cycled(planner.num_offered)
-        if count:
-            self._first._repeat(count, stream.frames_per_embedding - count)
+        num_cycled = stream.cycled(planner.num_offered)
+        if num_cycled:
+            self._first._repeat(num_cycled, stream.frames_per_embedding - num_cycled)
 
     def _count_windows(self, items: int) -> int:
-        """Return how many windows this model gets from this many frames or excerpts."""
+        """Return how many windows this model gets from this many frames or audio windows."""
         for stream in self._stream.chain():
             items = stream.window.rows(items)
         return items
@@ -317,13 +327,15 @@ class StreamChain:
         while self._pending_chunks and self._pending_chunks[0].done():
             self._pending_chunks.popleft()
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
-            with timed("waiting for preprocessing"), suppress(Exception):  # the chunk's windows report the error
+            # A preprocessing error is raised later, by the windows that use the chunk.
+            with timed("waiting for preprocessing"), suppress(Exception):
                 wait_for_result(self._pending_chunks.popleft())
         chunk = PreprocessingChunk(self._stream, items, self._host)
         self._pending_chunks.append(chunk.preprocessed)
         if self._first_chunk is None:
             self._first_chunk = chunk.preprocessed
-        if self._host.needs_item_size:  # once per model: its first batch must not be sized by a guess
+        # The batch size depends on the size of a preprocessed item, so wait for the model's very first item.
+        if self._host.needs_item_size:
             self._check_memory(wait=True)
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
@@ -331,8 +343,8 @@ class StreamChain:
     def _repeat(self, count: int, missing: int) -> None:
         """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
         tail = list(self._items)[-count:]
-        # Repeats keep the last item's timestamps. A window sums the padding of its items, and flow's pairs overlap,
-        # so only the final repeat, which is in one pair, carries the count.
+        # The repeats keep the last item's timestamps. Only the final repeat records the amount of padding: windows sum
+        # the padding of their items, and flow's overlapping frame pairs would count any other repeat twice.
         repeats = []
         for index in range(missing):
             padding = missing if index == missing - 1 else 0
@@ -353,12 +365,15 @@ class StreamChain:
         self._batcher.flush(self._stream)
 
     def _pop_ready(self) -> Iterator[TimedEmbedding]:
-        """Yield the finished embeddings in order, or raise a window's error. Blocks if too many are in flight."""
+        """Yield the finished embeddings in order, or raise a window's error.
+
+        If too many windows are pending, wait for the oldest windows, so that decoding cannot run far ahead.
+        """
         excess = self._count_excess()
         if excess > 0:
             last_excess_batch, _ = self._running[excess - 1]
             with timed("waiting for the model"):
-                wait_for_result(last_excess_batch.results)  # the earlier passes have started, too
+                wait_for_result(last_excess_batch.results)
         while self._running and (excess > 0 or self._running[0][0].results.done()):
             batch, index = self._running.popleft()
             result = batch.results.result()[index]
@@ -408,42 +423,46 @@ class StreamChain:
             self._window_counter.add(batch)
 
     def _count_excess(self) -> int:
-        """Return by how many windows the work in flight exceeds its limit.
+        """Return the number of pending windows minus the number that may be pending.
 
-        The limit covers the running passes, the next one, and the chunks in preprocessing. With less, the decoding
-        thread would wait although an inference thread is idle.
+        The limit allows one batch per inference thread, one waiting batch, and the windows that are being preprocessed.
+        With a lower limit, the decoding thread would wait while an inference thread is idle.
         """
         if get_memory_budget().is_exceeded:
             self._flush()  # an incomplete batch must not wait for more windows
             return len(self._running)
         pools = get_thread_pools()
-        new_items = min(self._stream.window.step, self._stream.window.size)  # per window
-        in_chunks = pools.num_preprocessing_threads * self._host.chunk_size // new_items
-        limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
-        if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
+        new_items_per_window = min(self._stream.window.step, self._stream.window.size)
+        windows_in_preprocessing = pools.num_preprocessing_threads * self._host.chunk_size // new_items_per_window
+        limit = (pools.num_inference_threads + 1) * self._batch_size + windows_in_preprocessing
+        # A model that feeds another, as flow feeds I3D, gets a whole clip's windows at once. Allow one more clip.
+        if self._next_window is not None:
             limit += min(self._next_window.step, self._next_window.size)
         return len(self._running) - limit
 
     def _check_memory(self, *, wait: bool = False) -> None:
-        """Once the first item is preprocessed, fit the batch size to its size, or raise SettingsError."""
+        """Once the first item is preprocessed, use its size in bytes to choose a batch size that fits in memory.
+
+        Raises SettingsError if even one embedding's frames do not fit. With `wait`, blocks until the item is ready.
+        """
         if self._is_memory_checked or self._first_chunk is None:
             return
         if not wait and not self._first_chunk.done():
             return
         self._is_memory_checked = True
         try:
-            first = self._first_chunk.result()[0]
-        except Exception:  # the chunk's windows report the error
+            first_item = self._first_chunk.result()[0]
+        except Exception:  # raised later, by the windows that use the chunk
             return
-        self._item_bytes = first.nbytes
+        self._item_bytes = first_item.nbytes
         window = self._stream.window
         next_window = self._next_window or Window()
         frames_per_embedding = (next_window.size - 1) * window.step + window.size
-        self._stream.check_memory(frames_per_embedding, first.nbytes)
+        self._stream.check_memory(frames_per_embedding, first_item.nbytes)
         previous_size = self._batch_size
-        self._batch_size = self._host.choose_batch_size(self._stream, self._requested_batch_size, first)
+        self._batch_size = self._host.choose_batch_size(self._stream, self._requested_batch_size, first_item)
         if self._batch_size < previous_size:
-            self._flush()  # the windows that were waiting for a batch of the old size
+            self._flush()  # run the waiting windows now, as they may already fill the smaller batch
 
 
 def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:

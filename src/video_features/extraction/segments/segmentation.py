@@ -32,7 +32,8 @@ from .temporal_pooling import SegmentPooler
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
 DURATION_TOLERANCE_SECONDS = 1  # times in a table may be rounded up to whole seconds
-SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
+# Frames this close to a segment are tested too, because a segment's boundary may be rounded to a frame.
+SEGMENT_MARGIN_SECONDS = 1
 
 
 @dataclass(frozen=True)
@@ -69,13 +70,15 @@ def warn_if_beyond_end(
     duration = duration or track.end_seconds
     if not duration:
         return
-    far = [segment for segment in segments if _get_last_time(segment) > 2 * duration + DURATION_TOLERANCE_SECONDS]
-    if not far:
+    far_beyond_end = [
+        segment for segment in segments if _get_last_time(segment) > 2 * duration + DURATION_TOLERANCE_SECONDS
+    ]
+    if not far_beyond_end:
         return
-    is_minority = len(far) < len(segments) / 2
-    if is_minority and all(segment.start >= duration for segment in far):
-        return  # a few stray segments yield no embeddings, and get their own warning
-    last = max(map(_get_last_time, far))
+    is_minority = len(far_beyond_end) < len(segments) / 2
+    if is_minority and all(segment.start >= duration for segment in far_beyond_end):
+        return  # a few late segments do not suggest a wrong unit, and another warning reports them
+    last = max(map(_get_last_time, far_beyond_end))
     cause = _suggest_time_unit(track, last, duration)
     source.warnings.add(
         f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"
@@ -104,6 +107,7 @@ def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate 
     if build_frame_filter(ordered) is None:
         return None
     starts = [sampler.segment.start for sampler in ordered]
+    # Segments may overlap, so their ends are not sorted. The running maximum is sorted, which allows bisection.
     latest_ends = list(accumulate((sampler.segment.end or MAX_SECONDS for sampler in ordered), max))
 
     def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
@@ -145,6 +149,7 @@ class MultiSegmentProcessor:
             if not needs_more:
                 self._end(active)
         while self._active and self._active[0].has_ended:
+            # Wait for an ended segment's embeddings only if too many segments have piled up.
             if not self._active[0].processor.is_ready:
                 if len(self._active) <= MAX_PENDING_SEGMENTS:
                     break
@@ -158,7 +163,8 @@ class MultiSegmentProcessor:
         for active in self._active:
             if not active.has_ended:
                 self._end(active)
-        # Time steps continue after the end of the audio, as long as the video does.
+        # If the audio is shorter than the video, later segments received no samples. With `every` or `steps`, they
+        # still get time steps, computed from silence.
         for segment in self._segmentation.segments[self._num_started :]:
             grid = self._segmentation.create_sampler(segment).step_grid
             if grid is None or segment.start >= grid.source_end:
@@ -218,7 +224,7 @@ class MultiSegmentProcessor:
 
 
 class _ActiveSegment:
-    """A segment in progress. Trims its audio, and clips or pools its embeddings; the sampler selects its frames."""
+    """A segment in progress. It trims audio to the segment, and pools the embeddings or clips their end times."""
 
     def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], reduction: Reduction | None) -> None:
         sampler = processor.sampler
@@ -226,7 +232,8 @@ class _ActiveSegment:
         self.segment = sampler.segment
         self.embeddings: deque[tuple[str, TimedEmbedding]] = deque()
         self.has_ended = False
-        self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()  # these extend beyond the samples so far
+        # The embeddings whose time range ends after the latest sample, so that they cannot be clipped yet.
+        self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()
         self._has_samples = False
         self._ended_types: set[type] = set()  # `Frame` or `AudioChunk`, once that track has passed the segment's end
         self._end = self.segment.start  # the end of the samples received so far
@@ -240,7 +247,7 @@ class _ActiveSegment:
                 )
 
     def shorten(self, segment: Segment) -> None:
-        """Replace the segment with one that has the same start, and whose last frame is still to come."""
+        """Move the segment's end earlier. Call this before the new last frame is pushed."""
         sampler = self.processor.sampler
         assert isinstance(sampler, FrameSampler) and segment.start == self.segment.start
         self.segment = segment
@@ -278,7 +285,7 @@ class _ActiveSegment:
                 self.embeddings.append((key, pooled))
 
     def _add(self, embeddings: KeyedEmbeddings) -> None:
-        """Clip embeddings to the segment, or pool them.
+        """Pool the embeddings, or limit their end times to the end of the segment.
 
         An embedding that extends beyond the samples so far is held back, as the segment's end may not be known yet.
         """
@@ -294,7 +301,7 @@ class _ActiveSegment:
 
 
 def _reaches(sample: Frame | AudioChunk, segment: Segment) -> bool:
-    # The second test is for a frame without duration: the first of two with the same timestamp.
+    # The second condition covers a frame of zero duration, which occurs when two frames have the same timestamp.
     return segment.start < sample.end_seconds or segment.start == sample.seconds
 
 

@@ -1,6 +1,6 @@
-"""Feeds the features that are segmented by shots from the shot detector's own decoding pass.
+"""Lets features with `segments=shots` reuse the shot detector's frames, so that the video is decoded only once.
 
-The detector confirms a cut only some frames after it. Decoded frames are held until then, and the features follow:
+The detector confirms a cut only some frames later. Decoded frames are held until then, and then passed on:
 
     frames     0 1 2 3 4 | 5 6 7 8 9 10 11 12 13 14
                released          | held
@@ -30,7 +30,8 @@ from .segmentation import clip_segments, to_segment
 
 log = logging.getLogger(__name__)
 
-# Usually, 200 to 400 frames are held: the detector's windows in flight, and 2 s in which two cuts may still merge.
+# Usually, 200 to 400 frames are held: the frames that the detector is still processing, plus 2 s of video in which two
+# nearby cuts may still be merged.
 MAX_HELD_FRAMES = 512
 BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; an 8-bit frame needs half as much
 
@@ -38,7 +39,7 @@ BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; an 8-bit frame needs hal
 class ShotFollower:
     """Holds back the detector's frames, and pushes each to other pipelines once it is certain which shot it is in.
 
-    If a transition stays undecided for too long, the follower lets go of its frames, and `finish` decodes them again.
+    If too many frames accumulate, as in a very long dissolve, they are dropped, and `finish` decodes them again.
 
     Attributes:
         segments: The shots so far, for the pipelines' `Segmentation`.
@@ -58,7 +59,7 @@ class ShotFollower:
 
     @cached_property
     def track(self) -> VideoFileTrack | None:
-        """The track whose frames can be followed, or None if the features need a pass of their own."""
+        """The video track whose frames can be shared with the detector, or None if a second pass is needed."""
         return _get_holdable_track(self._detector) if self._detector and self._tracker else None
 
     def add(self, *pipelines: FeaturePipeline) -> None:
@@ -78,18 +79,18 @@ class ShotFollower:
             pipeline.end()
 
     def _hold(self, frame: Frame) -> None:
-        """Push the held frames whose shot is now certain, and hold this one. If too many are held, drop them all."""
+        """Pass on the held frames whose shot is now known, and hold `frame`. If too many are held, drop them all."""
         if self._has_overflowed:
             return
         self._update_segments()
         while self._held and self._held[0][0].end_seconds < self._released_until:
             self._push(self._held.popleft()[0])
         height, width = frame.size or (0, 0)
-        size = height * width * BYTES_PER_PIXEL
+        frame_bytes = height * width * BYTES_PER_PIXEL
         budget = get_memory_budget()
-        if len(self._held) < MAX_HELD_FRAMES and len(self._held) * size < budget.limit:
-            # A copy, because the detector's frame is about to cache its much larger RGB conversion.
-            self._held.append((copy.copy(frame), budget.reserve(size)))
+        if len(self._held) < MAX_HELD_FRAMES and len(self._held) * frame_bytes < budget.limit:
+            # Hold a copy. The original may cache its RGB conversion, which would take much more memory.
+            self._held.append((copy.copy(frame), budget.reserve(frame_bytes)))
         else:
             log.info("Decoding a video twice: shot detection fell too far behind, as in a very long dissolve")
             self._has_overflowed = True
@@ -118,32 +119,35 @@ class ShotFollower:
     def _decode_remainder(self, on_progress: Callable[[float], object]) -> None:
         """Decode the video again, and push the frames that were not pushed before the held ones were dropped."""
         assert self.track is not None
-        reported = 0
+        reported_seconds = 0
         for _, sample in self._source.samples([self.track]):
             if isinstance(sample, MediaError) or sample.end_seconds >= self._released_until:
                 self._push(sample)
             if isinstance(sample, MediaError) or (self.segments and self.segments[-1].ends_by(sample.end_seconds)):
                 return
-            if sample.seconds >= reported + 1:
-                reported = int(sample.seconds)
-                on_progress(reported)
+            if sample.seconds >= reported_seconds + 1:
+                reported_seconds = int(sample.seconds)
+                on_progress(reported_seconds)
 
     def _push(self, sample: Frame | AudioChunk | MediaError) -> None:
         for pipeline in self.pipelines:
-            if pipeline.error is None:  # `is_done` only means that the segments so far have ended
+            # Do not check `is_done`: it means only that the shots known so far have ended, and more shots may follow.
+            if pipeline.error is None:
                 pipeline.push(sample)
 
 
 def _get_holdable_track(detector: FeaturePipeline) -> VideoFileTrack | None:
-    """Return the detector's track if its frames can be held within the memory limit, and converted a second time."""
+    """Return the detector's video track, or None if its decoded frames cannot be held for other features."""
     track = detector.sampler.track
-    # NVDEC has only a few frame buffers, and `bit_depth` scales a frame in place.
+    # NVDEC has too few frame buffers to hold frames. With `bit_depth`, converting a frame modifies it in place, so it
+    # cannot be converted again.
     if not isinstance(track, VideoFileTrack) or track.options.gpu is not None or track.options.bit_depth is not None:
         return None
     pixels = track.stream.codec_context.width * track.stream.codec_context.height
     needed = MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL
     if needed > get_memory_budget().limit:
-        limit = format_gigabytes(needed * 1.01)  # so that rounding cannot suggest too little
+        # Add 1%, so that the suggested limit is still enough after it is rounded for display.
+        limit = format_gigabytes(needed * 1.01)
         hint = Hint("one pass needs a {memory_limit} of {}", limit)
         log.info(Message("Decoding twice, for shots and for features", hints=[hint]))
         return None

@@ -26,8 +26,8 @@ from ..time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 class SegmentPooler:
     """Reduces a segment's embeddings and class scores to their mean, or takes them from the middle step.
 
-    With `weigh_by_duration`, for steps of different lengths, the mean is weighted by the time that each spends in the
-    segment, and the middle step is the step that covers the segment's middle.
+    `weigh_by_duration` is for time steps of different lengths. Each step is then weighted by its duration within the
+    segment, and the middle step is the step that contains the segment's midpoint.
     """
 
     def __init__(self, stream: Stream, middle: Fraction, reduction: Reduction, *, weigh_by_duration: bool) -> None:
@@ -75,9 +75,9 @@ class SegmentPooler:
 
 
 class StepPooler:
-    """Turns a model's outputs into one embedding per step of a `StepGrid`, with its times. Implements `StepJoiner`.
+    """Averages a model's outputs into one embedding per time step of `every` or `steps`. Implements `StepJoiner`.
 
-    It holds a running sum for each step whose window has begun, so an output is computed once for all of its windows.
+    Windows may overlap. Each output is computed once, and added to the running sum of every step that uses it.
     """
 
     def __init__(self, stream: Stream, sampler: Sampler) -> None:
@@ -86,10 +86,10 @@ class StepPooler:
         self._grid = sampler.step_grid
         # A clip model has already reduced each window to one output.
         self._upcoming = ([step] for step in itertools.count()) if sampler.makes_clips else sampler.iter_step_items()
-        self._next: Sequence[int] = ()  # the outputs of the next step, if they are known
+        self._next: Sequence[int] = ()  # the indices of the outputs that the next step uses, if they are known
         self._open: deque[_OpenStep] = deque()
         self._num_opened = 0
-        self._index = 0  # of the next output
+        self._index = 0  # the index of the next output
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
         """Add the model's next output to every step that uses it, and yield the steps that are now complete."""
@@ -112,7 +112,7 @@ class StepPooler:
 
 
 class _OpenStep:
-    """A time step that still lacks the outputs with the indices `missing`."""
+    """A time step that is being averaged. `missing` has the indices of the model outputs that it still needs."""
 
     def __init__(self, stream: Stream, grid: StepGrid, step: int, indices: Sequence[int]) -> None:
         self.missing = deque(indices)
