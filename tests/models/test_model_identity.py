@@ -14,7 +14,7 @@ from torch import nn
 
 from support.media.media_files import write_audio
 from support.running import run_cli
-from video_features import SettingsError, extract, load_features, plan, status
+from video_features import SettingsError, extract, iter_features, load_features, plan, search, status
 from video_features.outputs.provenance import Provenance
 
 TOY = """
@@ -151,6 +151,30 @@ def test_assume_unchanged_does_not_cover_the_weights_of_a_global_module():
     assert run(cell["Toy"]) == ["done"]
     cell["net"].bias.data += 1
     assert "other weights" in get_conflict(cell["Toy"], assume_unchanged=True)
+
+
+@pytest.mark.parametrize("library", ["numpy", "torch"])
+def test_assume_unchanged_does_not_cover_weights_outside_of_a_module(library):
+    cell = run_file(write_toy("state['bias']", top=f"import {library}\nstate = dict(bias={library}.ones(2))"))
+    assert run(cell["Toy"]) == ["done"]
+    cell["state"]["bias"] += 1
+    assert "other weights" in get_conflict(cell["Toy"], assume_unchanged=True)
+
+
+def test_readers_take_linked_versions_for_one_model(caplog):
+    body = "weights = Weights(path=__file__)"
+    run(write_toy("np.array([frames, 1.0])", body=body))
+    run(write_toy("np.array([+frames, 1.0])", body=body), "ab", assume_unchanged=True)
+    assert "b" in [Path(hit.path).name for hit in search("out", like="a")]
+    assert len(list(iter_features("out"))) == 2
+    assert "different settings" not in caplog.text
+
+
+def test_recipe_writes_the_files_of_all_linked_versions():
+    Path("counts.yaml").write_text('feature: toy\nfiles: [{path: "{video}.npy", array: toy}]')
+    run(write_toy())
+    run(write_toy("+frames"), "ab", recipe="counts.yaml", assume_unchanged=True)
+    assert {path.stem: np.load(path).item() for path in Path("out/counts").glob("*.npy")} == {"a": 1, "b": 2}
 
 
 def test_assume_unchanged_covers_a_comment_but_neither_time_steps_nor_results():

@@ -37,6 +37,12 @@ def get_code_settings(provenance: Provenance) -> dict[str, Any]:
     return settings
 
 
+def get_linked_settings(metadata: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings with `counts_as` applied. Unset settings, which legacy metadata may lack, are dropped."""
+    settings, counts_as = metadata.get("settings", {}), metadata.get("counts_as", {})
+    return {name: counts_as.get(name, value) for name, value in settings.items() if value is not None}
+
+
 def list_versions(provenance: Provenance) -> set[str]:
     """Return the IDs of a model's code version.
 

@@ -88,7 +88,7 @@ class CodeMetadata:
     Attributes:
         digest: The digest of the code and attributes. It is part of the setting `configuration`.
         digest_without_paths: The same digest without the paths that the model holds. Empty if it holds none.
-        tensors: A digest of the weights of the PyTorch modules that a class holds or uses as globals.
+        tensors: A digest of the tensors and floating-point arrays that a class holds or uses as globals.
         time_steps: The lengths and hops of the model's windows, by name.
         part_hashes: See `hash_parts`. The parts are files or attributes. Empty if the signatures have the hashes.
         part_names: The names of those parts. They are not saved.
@@ -180,9 +180,12 @@ class Provenance:
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
         settings = {name: self.counts_as.get(name, value) for name, value in self.requested_settings.items()}
+        return short_hash(json.dumps([settings, self.get_compared_weights()], sort_keys=True, default=str), 16)
+
+    def get_compared_weights(self) -> dict[str, str]:
+        """Return the SHA-256 of each checkpoint by key, with `counts_as` applied."""
         hashes = {key: self.counts_as.get(f"weights of {key}", weights.sha256) for key, weights in self.weights.items()}
-        hashes = {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
-        return short_hash(json.dumps([settings, hashes], sort_keys=True, default=str), 16)
+        return {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}

@@ -22,6 +22,7 @@ from ..errors import DamagedError, OutputError, SettingsError, WriteError, missi
 from ..extraction import Extractor
 from ..messages import Hint, Message
 from ..models.registry import names
+from ..outputs.code_versions import get_linked_settings
 from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.integrity import check_array_file
 from ..outputs.provenance import Provenance
@@ -181,13 +182,8 @@ def _find_outputs(root: Path, provenance: Provenance) -> Iterator[SavedOutput]:
         outputs = iter_outputs(root / provenance.feature)
     except OutputError:  # every video has failed
         return
-    settings = _drop_none(provenance.settings)
-    yield from (output for output in outputs if _drop_none(output.metadata_json.get("settings", {})) == settings)
-
-
-def _drop_none(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop unset settings, which legacy metadata may lack."""
-    return {name: value for name, value in settings.items() if value is not None}
+    settings = get_linked_settings(provenance.as_json())
+    yield from (output for output in outputs if get_linked_settings(output.metadata_json) == settings)
 
 
 @dataclass(frozen=True)

@@ -86,7 +86,7 @@ class RunNotices:
 
 def _warn_about_untracked_files(name: str) -> None:
     cause = f"{name}: skipped outputs have the same code and settings, but files that it loads itself are not compared"
-    hint = "declare a checkpoint, a config file or a folder as `weights = Weights(path=…)`"
+    hint = "for a new output folder, declare a checkpoint, a config file or a folder as `weights = Weights(path=…)`"
     log.warning(Message("{}", cause, hints=[hint]))
 
 

@@ -52,7 +52,7 @@ class EmbeddingSpace:
         provenance = metadata.provenance
         dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
         settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
-        hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
+        hashes = provenance.get_compared_weights()
         shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
         if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged
             shapes = [searched_key, dim]

@@ -35,6 +35,7 @@ log = logging.getLogger(__name__)
 PICKLE_PROTOCOL = 4
 MAX_REHASHED_BYTES = 1 << 20  # a larger array is hashed only once per call of `extract`
 CYCLE = b"cycle"  # the digest of an object where it refers to itself, directly or indirectly
+SCALAR_TYPES = (str, int, float, complex, bytes, type(None))
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 EntryReader = Callable[[Container], dict[Any, Any]]
@@ -61,7 +62,7 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         digest_without_paths = pathless.hash_model(model)
         identity = ModelIdentity(
             digest_without_paths="" if digest_without_paths == digest else digest_without_paths,
-            tensors=hasher.hash_module_weights() if isinstance(model, type) else "",
+            tensors=hasher.hash_weights() if isinstance(model, type) else "",
             parts={name: pathless.hash(part).hex() for name, part in parts.items()},
         )
     return digest, replace(
@@ -141,19 +142,15 @@ class _ObjectHasher:
             return digest
         return ""
 
-    def hash_module_weights(self) -> str:
-        """Return a digest of the parameters and buffers of the PyTorch modules that were hashed, or "" without any."""
-        module_class: Any = getattr(sys.modules.get("torch.nn"), "Module", ())
-        modules: list[Any] = [value for value, _ in self._seen.values() if isinstance(value, module_class)]
-        digests = set[bytes]()
-        for module in modules:
-            digests.update(map(self.hash, [*module.parameters(recurse=False), *module.buffers(recurse=False)]))
+    def hash_weights(self) -> str:
+        """Return a digest of the tensors and floating-point arrays that were hashed, or "" if there are none."""
+        digests = {digest for value, digest in self._seen.values() if _may_be_weights(value)}
         return hash_object(digests)[:16] if digests else ""
 
     def hash(self, value: Any) -> bytes:
         if self._path_rule is not None and isinstance(value, str | PurePath):
             value = self._path_rule(value)
-        if value is None or isinstance(value, int | float | complex | str | bytes):
+        if isinstance(value, SCALAR_TYPES):
             return hashlib.sha256(repr(value).encode()).digest()
         if isinstance(value, FunctionType) and is_our_decorated_function(value):
             return self._hash_decorated_function(value)
@@ -230,6 +227,13 @@ class _ObjectHasher:
             members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
             members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
         return [cls.__bases__, sorted(members.items())]
+
+
+def _may_be_weights(value: object) -> bool:
+    if isinstance(value, np.ndarray):
+        return bool(value.dtype.kind == "f")  # integer arrays include the state of a random generator
+    torch = sys.modules.get("torch")
+    return torch is not None and isinstance(value, torch.Tensor)
 
 
 def _is_bulk_data(value: object) -> bool:
