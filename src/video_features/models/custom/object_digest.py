@@ -40,17 +40,23 @@ MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forw
 
 EntryReader = Callable[[Container], dict[Any, Any]]
 
-# By the digest of the state in which a run has left a model, the model's digest and identity before that run.
+# {digest of a model after a run has changed its state: the model's digest and identity before that run}
 _states_after_runs: dict[str, tuple[str, ModelIdentity]] = {}
 
 
 def hash_object(value: object) -> str:
-    """Return a SHA-256 in hex. It covers the user's functions and the globals that they use, and libraries by name."""
+    """Return a SHA-256 of an object, in hex.
+
+    The user's functions are hashed with their code and the globals that they use. Library code is hashed by name.
+    """
     return _ObjectHasher().hash(value).hex()
 
 
 def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, ModelIdentity]:
-    """Return the digest and the identity of a model in memory. A conflict names those `parts` that have changed."""
+    """Return the digest and the identity of a model that was given as a class or an `nn.Module`.
+
+    Each of the named `parts`, such as a tensor, is also hashed separately, so that an error can say what has changed.
+    """
     hasher = _ObjectHasher()
     digest = hasher.hash_model(model)
     constants = hasher.list_graph_constants()
@@ -76,9 +82,10 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
 
 @contextmanager
 def ignoring_changes(feature: CustomFeature) -> Iterator[None]:
-    """Let the state in which the block leaves a model, such as an advanced random generator, count as unchanged.
+    """Keep a model's digest the same although the `with` block changes its state, such as a random generator.
 
-    Only that exact state counts: whatever the user changes before or after the block is a change of the model.
+    The model's exact state at the end of the block is registered as equivalent to the original. Anything that the user
+    changes before or after the block still changes the digest.
     """
     rehash = feature.identity.rehash
     assert rehash is not None
@@ -121,10 +128,11 @@ class _ObjectHasher:
         self._path_rule = path_rule
         self._hash_module_files = cache(hash_module_files)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
-        self._seen: dict[int, tuple[object, bytes]] = {}  # holds the objects, so that no id is used again
+        # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
+        self._seen: dict[int, tuple[object, bytes]] = {}
 
     def restart(self, path_rule: PathRule | None = None) -> _ObjectHasher:
-        """Return a hasher that reads everything again, except for source files, parameters and large arrays."""
+        """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
         hasher = _ObjectHasher(path_rule)
         hasher._hash_module_files = self._hash_module_files
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
@@ -168,7 +176,10 @@ class _ObjectHasher:
         return self.hash(inspect.unwrap(function))
 
     def list_graph_constants(self) -> list[Any]:
-        """Return the tensors inside the TorchScript graphs that were hashed. Released digests leave them out."""
+        """Return the constant tensors in the TorchScript graphs that this hasher has seen.
+
+        They are hashed separately, because adding them to the model's digest would invalidate saved digests.
+        """
         script_class: Any = getattr(sys.modules.get("torch.jit"), "ScriptModule", ())
         scripts: list[Any] = [value for value, _ in self._seen.values() if isinstance(value, script_class)]
         constants = []
@@ -211,7 +222,7 @@ class _ObjectHasher:
         return _list_instance_parts(value, self._read)
 
     def _list_class_parts(self, cls: type) -> list[Any]:
-        """A library's class counts by its name. A user's class counts by its bases and members."""
+        """Return the values to hash for a class: a library class's name, or a user class's bases and members."""
         if _is_library_class(cls):
             return [cls.__qualname__]
         # Skip dunder attributes other than methods: Python adds some, such as `__slotnames__`, when a class is used.
@@ -256,7 +267,11 @@ def _is_generated(member: object) -> bool:
 def _list_function_parts(
     function: FunctionType, read: EntryReader, hash_files: Callable[[str], list[str]]
 ) -> list[Any]:
-    """A library's function counts by name and closure. A user's function also counts by its code and what it uses."""
+    """Return the values to hash for a function.
+
+    A library function is hashed by its name and closure. A user's function is hashed by its code, defaults and closure,
+    and by the globals and modules that it uses.
+    """
     captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
     if is_library_path(code.co_filename):
@@ -280,7 +295,7 @@ def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
 
 
 def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
-    """Return the parts of a tensor, a module or an array, or else what pickle would save of the object."""
+    """Return the values to hash for a tensor, a module or an array. Other objects use what pickle would save."""
     torch = sys.modules.get("torch")  # unless PyTorch is imported, there are no tensors or modules
     if torch is not None and isinstance(value, torch.Tensor | torch.nn.Module):
         return _list_pytorch_parts(value, read)
@@ -297,7 +312,7 @@ def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
 
 
 def _list_pytorch_parts(value: Any, read: EntryReader) -> list[Any]:
-    """Return the parts of a tensor, or of any kind of `nn.Module`."""
+    """Return the values to hash for a tensor, or for any kind of `nn.Module`."""
     import torch
 
     if isinstance(value, torch.Tensor):
@@ -314,7 +329,7 @@ def _list_pytorch_parts(value: Any, read: EntryReader) -> list[Any]:
 
 
 def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
-    """Undo the effects of forward passes and of our later releases on the result of `value.__reduce_ex__`.
+    """Adjust the result of `value.__reduce_ex__`, so that neither forward passes nor new releases change its hash.
 
     `reduced` is a tuple (constructor, arguments, state, …), in which the state is optional, or the name of a global.
     """
@@ -325,7 +340,8 @@ def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
     was_empty_before_passes = isinstance(attributes, dict) and not read(attributes)
     if was_empty_before_passes and attributes and _has_state(reduced, attributes):
         reduced = _with_state(reduced, None)
-    if isinstance(value, ModelSlot):  # part of every `Stream`; saved digests cover an attribute that it had in 0.4.0
+    # Every `Stream` has a `ModelSlot`. Restore the attribute that it had in 0.4.0, which saved digests include.
+    if isinstance(value, ModelSlot):
         return _with_state(reduced, {"legacy_verdicts": {}, **read(vars(value))})
     if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`
         return _with_state(reduced, get_stable_state(value))
@@ -343,7 +359,8 @@ def _with_state(reduced: tuple[Any, ...], state: object) -> tuple[Any, ...]:
 def _get_module_state(attributes: Mapping[str, Any]) -> dict[str, Any]:
     """Return a module's attributes without PyTorch's bookkeeping.
 
-    The keys of hooks come from a process-wide counter, and new versions of PyTorch add further tables of hooks.
+    Hook IDs are dropped, because they come from a process-wide counter. Hook tables other than the forward hooks and
+    pre-hooks are dropped, because they differ between PyTorch versions.
     """
     state = {}
     for name, value in attributes.items():
