@@ -48,13 +48,15 @@ OPTIONAL_SOURCE_FIELDS = (
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
-RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
-REVISION = 6  # likewise, for preprocessing, models and pooling; see `runner.legacy.corrections`
+RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
+# Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.legacy.corrections`.
+REVISION = 6
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
-ARCHITECTURE_KEY = "architecture"  # another key. FFmpeg's conversion to RGB rounds differently on x86 and ARM
+# Also a key of `Provenance.versions`. It is recorded because FFmpeg rounds RGB values differently on x86 and ARM.
+ARCHITECTURE_KEY = "architecture"
 IN_MEMORY_SOURCE = "a module in memory"
-OWN_CODE_RUNTIME = "python"  # of a `VideoModel`
+OWN_CODE_RUNTIME = "python"  # the runtime name that is recorded for a `VideoModel`
 
 
 @dataclass(frozen=True)
@@ -77,7 +79,7 @@ class WeightsMetadata:
 
     @property
     def has_file(self) -> bool:
-        """False for the weights of a module, whose `file` is the null device."""
+        """Whether the weights came from a checkpoint file, as opposed to a PyTorch module in memory."""
         return self.source != IN_MEMORY_SOURCE
 
 
@@ -113,8 +115,9 @@ class Provenance:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
-        fast: The defaults that the setting `fast` has replaced in `settings`, with None for an unrecorded default.
-            The replacements depend on the machine and hardly change the values, so comparisons use the defaults.
+        fast: The original values of the settings that `fast=True` has changed. None means that the original value is
+            not recorded in metadata. Outputs are compared by the original values, because the choices of `fast` depend
+            on the machine and hardly change the features.
         signatures: For a user's own model, what each stream computes for fixed inputs, by key.
         code: Set for a user's own model, except in legacy metadata.
         counts_as: Values that comparisons use in place of the actual settings, so that several versions of a user's
@@ -215,7 +218,7 @@ class Provenance:
 
 @dataclass(frozen=True)
 class TrackedModel:
-    """What the extractor of a user's model adds to its `Provenance`, which describes the other attributes.
+    """The additional provenance of a user's model. See `Provenance` for the attributes that are not listed here.
 
     Attributes:
         checkpoints: The declared checkpoints that the model opens itself, by `FEATURE/NAME`.
@@ -243,13 +246,14 @@ class TrackedModel:
 
 @dataclass(frozen=True)
 class SourceMetadata:
-    """The identity of a source, which reveals later changes to it, and the track and time range that were read.
+    """Describes the video that was read: its path, size and hashes, which reveal later changes, and its track and time
+    range.
 
     Attributes:
         path: The absolute path, the URL, or the hash of an array.
         modified_ns: The file's modification time, in nanoseconds since the epoch.
         segment: The time range that was read, or None for the entire source.
-        duration_seconds: The end of the track. The container starts at 0.
+        duration_seconds: The time at which the track ends, measured from the start of the container.
         sample_rate: In Hz. Like `channels`, it is set only for audio.
         stream: The index of the stream in the container.
         reader: The DECODER_VERSION at extraction. None means 1.
@@ -261,9 +265,10 @@ class SourceMetadata:
         transposed: True if width and height are swapped for display, as by a rotation of 90°. Otherwise None.
         sha256: The digest of a local source's content. None if the extraction read only a small part of it.
         sample_digest: The digest of a few kilobytes of a local source. See `Fingerprint`.
-        relative_path: The path from the folder of the output, with forward slashes, for when both move together.
+        relative_path: The video's path relative to the output's folder, with forward slashes. It locates the video
+            after the videos and the outputs were moved together.
         former_paths: Where the source was before it was moved or renamed, oldest first.
-        columns: The digests of the cells that a `VideoModel` has read from the video's row.
+        columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
         has_time_axis: False if a `VideoModel` returned one result without times, to which axis 0 was added.
             None for other models, and in legacy metadata.
     """
@@ -309,7 +314,7 @@ class SourceMetadata:
         return min(float(self.segment.end or end), end) - float(self.segment.start)
 
     def has_segment(self, segment: Segment | None) -> bool:
-        """Compare time ranges as they are stored, as floats."""
+        """Return whether `segment` is the time range that was read. Times are compared as floats, as they are saved."""
         return segment_as_json(self.segment) == segment_as_json(segment)
 
     @classmethod
@@ -322,7 +327,7 @@ class SourceMetadata:
 
     @classmethod
     def from_tracks(cls, source: MediaSource, tracks: Sequence[Track], size: tuple[int, int] | None) -> SourceMetadata:
-        """Describe a source after it was read. The first track takes precedence; `size` is (height, width)."""
+        """Describe a source after it was read. If tracks disagree, the first track wins. `size` is (height, width)."""
         values: dict[str, Any] = {}
         for track in reversed(tracks):
             values |= {name: value for name, value in vars(track.describe()).items() if value is not None}
@@ -390,7 +395,10 @@ class OutputMetadata:
 
     @property
     def may_vary_in_shape(self) -> bool:
-        """Whether the model's own code chooses the shapes, or a grid may follow each video's aspect ratio."""
+        """Whether the shape of a time step may differ between videos.
+
+        A user's model may return any shape, and a grid of tokens may follow the video's aspect ratio.
+        """
         has_grid = any(len(shape) > 2 for shape in self.shapes.values())
         return has_grid or self.is_from_own_model
 
@@ -405,7 +413,7 @@ class OutputMetadata:
         return OWN_CODE_RUNTIME in self.runtime.values()
 
     def updated(self, source: SourceMetadata, linked: Provenance) -> OutputMetadata:
-        """Return this metadata with another source, and with the `counts_as` of a matching run or output."""
+        """Return a copy with new source metadata, in which the model counts as the same code version as in `linked`."""
         provenance = replace(self.provenance, counts_as=self.provenance.counts_as | linked.counts_as)
         return replace(self, provenance=provenance, source=source)
 

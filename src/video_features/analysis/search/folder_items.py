@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class EmbeddingSpace:
-    """What the outputs of one model have in common.
+    """Describes the embeddings of one model. Only embeddings in the same space can be compared.
 
     Attributes:
         key: Equal for features with the same weights, pooling, layer and shape.
@@ -67,7 +67,7 @@ class FeatureItem:
     """One finished output of a video. The viewer reuses the object across rescans until the output is rewritten.
 
     Attributes:
-        version: See `get_index_key`.
+        version: A hash that changes when the output is rewritten. It is the output's key in the search index.
         metadata: None for outputs of the reference tool, v-iashin/video_features.
         space, dim, is_searchable, array_key: See `EmbeddingSpace`.
         is_chosen: False if the index prefers another output of this video and model.
@@ -125,7 +125,7 @@ class FeatureItem:
         return self.array_key or next(iter(self.output.metadata.shapes))
 
     def select_searched(self, features: Features) -> Features:
-        """Return features of this model with the searched array first, which is the array that search reads."""
+        """Return the features with the selected array or layer in first place, because search reads the first array."""
         return select_array(self.output, features, self.array_key) if self.array_key else features
 
     @cached_property
@@ -136,8 +136,8 @@ class FeatureItem:
     def get_frame_seconds(self, start: float, end: float) -> float:
         """Return the time of the frame that represents a time step.
 
-        A sampling grid selects the frame in the middle of each period. `keyframes` and `min_change` instead extend a
-        step until the next frame that is kept, so its frame comes first.
+        At a fixed sampling rate, the embedded frame is in the middle of its step. With `keyframes` or `min_change`, a
+        step lasts until the next kept frame, so the embedded frame is at the step's start.
         """
         settings = self.metadata.provenance.settings if self.metadata else {}
         if starts_with_frame(settings):
@@ -166,7 +166,8 @@ class VideoItem:
     id: int = 0  # in the viewer
     features: list[FeatureItem] = field(default_factory=list)
     failures: dict[str, str] = field(default_factory=dict)  # the last error, by model
-    unfinished: dict[str, str] = field(default_factory=dict)  # the process working on it or "", by title
+    # For each pending feature, by title: the process that is extracting it, or "" if none is.
+    unfinished: dict[str, str] = field(default_factory=dict)
 
     @property
     def key(self) -> str:
@@ -202,7 +203,7 @@ class VideoItem:
 
 
 class FolderItems:
-    """The content of an index. The separately extracted time ranges of a file are features of one video.
+    """The videos and outputs of an `OutputIndex`, as search items. All time ranges of a file share one `VideoItem`.
 
     Args:
         is_lazy: Create the items of a video only when `get` requests one of its outputs.
@@ -225,7 +226,7 @@ class FolderItems:
             self._add_all(index.outputs)
 
     def get(self, position: int) -> FeatureItem:
-        """Return the item of a chosen output, by its position in the listing."""
+        """Return the item of the output at a position in the folder's listing. The item is created if necessary."""
         if position not in self._by_position:
             videos = self.index.listing.list_videos([position])
             self._add_all(output for video in videos for output in video.all_outputs)
@@ -236,7 +237,7 @@ class FolderItems:
         return [self.get(position) for position, output in self._iter_chosen() if output.feature == SPEECH]
 
     def list_spaces(self) -> list[SpaceItems]:
-        """Return the chosen outputs that are searchable, by embedding space."""
+        """Group the searchable outputs by embedding space, with one output per video and model."""
         positions: dict[str, list[int]] = {}
         for position, output in self._iter_chosen():
             space = self.get_space(output)
@@ -300,7 +301,7 @@ class FolderItems:
         return self._default_keys.get(model, next(iter(shapes)))
 
     def _find_default_key(self, output: SavedOutput) -> str:
-        """Return the output's default key. If the output is damaged, another output of the same run decides."""
+        """Return the key of the array to search by default. If the output is damaged, try others from the same run."""
         alike = (other for other in self.index.listing.outputs if other.entry.kind_text == output.entry.kind_text)
         for candidate in chain([output], alike):
             with log_and_ignore(OutputError, log, "Cannot read the types of %s", candidate.name):
