@@ -12,7 +12,7 @@ import pytest
 
 from support.mocks.servers import serving
 from support.models import transparent_models
-from video_features import MediaError, Video, extract, load
+from video_features import MediaError, SegmentRow, Video, cut, extract, load
 from video_features._utils import logs
 from video_features.media.sources import memory_sources, remote_files
 
@@ -84,6 +84,13 @@ def test_assumed_rate_of_an_mjpeg_file_is_reported_and_not_resumed(tmp_path):
     list(extract(path, "colour", output=tmp_path / "out"))
     (outcome,) = extract(path, "colour", output=tmp_path / "out", source_fps=4)
     assert "source_fps" in str(outcome)
+
+
+def test_mjpeg_with_source_fps_is_not_copied_at_the_assumed_rate(tmp_path):
+    path = tmp_path / "a.mjpeg"
+    path.write_bytes(encode(f"{VIDEO} -f mjpeg"))
+    report = cut([SegmentRow(str(path), 1, 2)], output=tmp_path / "out", source_fps=10, copy=True)
+    assert "copying needs reliable timestamps" in str(report)
 
 
 @pytest.mark.parametrize(("has_timing", "seconds", "status"), [(0, 5, "failed"), (1, 2, "skipped")])

@@ -265,6 +265,8 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     """
     if track.fields is not None:  # in field-coded video, a packet may hold only half a frame
         return None
+    if track.time_scale != 1:  # `source_fps` overrides the packets' timestamps
+        return None
     stream = track.stream
     builder = _IndexBuilder(track)
     ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
