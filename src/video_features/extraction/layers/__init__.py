@@ -7,5 +7,5 @@
     positions.py         where a token lies in the frame
     token_pooling.py     the forward pass that collects and pools the tensors
 
-The first two do not import PyTorch.
+`selection.py` and `selected_streams.py` do not import PyTorch.
 """

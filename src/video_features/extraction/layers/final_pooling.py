@@ -1,6 +1,6 @@
 """Finds the last feature map of a model: the tensor that enters the pooling from which its output is computed.
 
-A pooling is a function whose result has fewer axes of positions than its argument:
+A function counts as pooling if its result has fewer spatial or temporal axes than its argument:
 
     x.mean((2, 3)), x[:, 0], x.flatten(1)    the map is x
     attention, a weighted sum, GeM           the map is the input of the submodule that does this
@@ -27,7 +27,7 @@ from .token_pooling import get_first_tensor, get_largest_tensor, list_tensors
 
 # A submodule that contains any of these layers computes features, and does not only pool.
 FEATURE_LAYERS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase, nn.ModuleList, nn.TransformerEncoderLayer)
-# Before a mean, these functions may be the last activation, or the start of GeM pooling.
+# If one of these functions precedes a mean, it is unclear whether it is an activation or part of GeM pooling.
 POWER_FUNCTIONS = ("pow", "square")
 
 
@@ -40,7 +40,7 @@ class FeatureMap:
         shape: The shape of the tensor for a batch of one input.
         is_declared: Whether timm or transformers defines the tensor as a model's final features.
         is_certain: False if the tensor may be an intermediate result of the pooling.
-        step: The number of function calls up to the pooling, which orders the maps of a pass.
+        step: How many PyTorch functions had been called when the tensor was pooled. Used to sort the feature maps.
         tracked_call: Which call of the pooling function this is, among the calls that depend on the input.
     """
 
@@ -54,7 +54,7 @@ class FeatureMap:
 
 @dataclass
 class _History:
-    """How the current values of a storage were computed.
+    """Records how the values in a tensor's storage were computed. Views of the same storage share the record.
 
     Attributes:
         pooled_maps: The feature maps from whose pooling the values derive.
@@ -71,7 +71,7 @@ class _History:
 
 
 class CallCounter(PositionTracker):  # type: ignore[no-untyped-call]
-    """Also counts, by function, the calls whose arguments depend on the input."""
+    """A `PositionTracker` that also counts each function's calls on tensors that depend on the model's input."""
 
     def __init__(self, model: nn.Module, batch: Any) -> None:
         super().__init__(model, batch)
@@ -83,6 +83,8 @@ class CallCounter(PositionTracker):  # type: ignore[no-untyped-call]
 
 
 class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
+    """Watches a forward pass to find the feature maps that are pooled into the model's outputs."""
+
     def __init__(self, model: nn.Module, batch: Any) -> None:
         super().__init__(model, batch)
         self._run_model = partial(model, batch)
@@ -91,12 +93,16 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
         self._timm_maps: dict[nn.Module, FeatureMap] = {}
 
     def find_maps(self, modules: dict[str, nn.Module], original: nn.Module) -> list[FeatureMap]:
-        """Run the model, and return the maps behind its outputs. The last map of the first output comes first.
+        """Run the model, and return the feature maps that its outputs were pooled from, the best candidate first.
+
+        The best candidate is the last feature map that contributes to the first output.
 
         `original` is the model without our wrappers.
         """
         with ExitStack() as stack:
             for path, module in modules.items():
+                # Hook every submodule. For timm models, also wrap `forward_head`, whose argument is the final feature
+                # map.
                 stack.enter_context(module.register_forward_hook(partial(self._on_module, path), with_kwargs=True))
                 if hasattr(type(module), "forward_head") and "forward_head" not in vars(module):
                     vars(module)["forward_head"] = partial(self._on_timm_head, module, module.forward_head)
@@ -105,19 +111,19 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
                 features, _ = self._run_model()
         if original in self._timm_maps and self._timm_maps[original].taps:
             return [self._timm_maps[original]]
-        first = get_first_tensor(features)
-        maps = [] if first is None else self._list_maps(first, Tap("output", ""))
+        first_output = get_first_tensor(features)
+        maps = [] if first_output is None else self._list_maps(first_output, Tap("output", ""))
         if not maps:
             return []
-        if isinstance(features, Mapping) and features.get("last_hidden_state") is first:
+        if isinstance(features, Mapping) and features.get("last_hidden_state") is first_output:
             return [replace(maps[0], is_declared=True)]
         for output in list_tensors(features):
-            if output is not first and self.is_tracked(output):
+            if output is not first_output and self.is_tracked(output):
                 maps += self._list_maps(output)
         return maps
 
     def _list_maps(self, output: Tensor, *own_taps: Tap) -> list[FeatureMap]:
-        """Return the maps that were pooled into an output, the latest first. An output with positions is a map."""
+        """Return the feature maps that were pooled into `output`, latest first, or `output` if it is not pooled."""
         history = self._get_history(output)
         if self._count_position_axes(output):
             return [FeatureMap((*own_taps, *self._list_sources(output)), output.shape, history.is_declared)]
@@ -148,16 +154,18 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
             maps = frozenset([self._describe_map(name, arguments, operands)])
         history = self._get_history(output)
         history.pooled_maps = maps
-        if output.untyped_storage() is not argument.untyped_storage():  # a view shares its history with the map
+        # A view, such as x[:, 0], shares its history with the feature map, which must not be marked as pooled.
+        if output.untyped_storage() is not argument.untyped_storage():
             history.is_just_pooled = True
 
     def _describe_map(self, function: str, arguments: Sequence[Tensor], operands: Sequence[Tensor]) -> FeatureMap:
-        """Describe the feature map that a function has just pooled. `operands` are the tracked `arguments`."""
+        """Describe the feature map that `function` has pooled. `operands` are its input-dependent `arguments`."""
         feature_map = get_largest_tensor(operands)
         is_weighted = len(operands) > 1 or function == "sum" or self._get_history(feature_map).is_power
         is_certain = not is_weighted and self.find_layout(feature_map).unknown is None
         taps = self._list_sources(feature_map)
-        if feature_map is get_largest_tensor(arguments):  # a tap on a function reads its largest argument
+        # The map can be captured at the function call only if it is the largest argument, which is what a `Tap` reads.
+        if feature_map is get_largest_tensor(arguments):
             taps += (Tap("function", function, self._function_calls[function]),)
         return FeatureMap(
             taps,
@@ -191,7 +199,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
                 history.pooled_maps = frozenset([FeatureMap(taps, argument.shape, is_declared, step=latest.step)])
 
     def _on_timm_head(self, model: nn.Module, forward_head: Any, features: Any, *args: Any, **kwargs: Any) -> Any:
-        """timm's models pass the result of `forward_features` to this method."""
+        """Wrap a timm model's `forward_head`, and record its argument as the model's final feature map."""
         with self.paused():
             if isinstance(features, Tensor) and self._count_position_axes(features):
                 self._get_history(features).is_declared = True
@@ -202,7 +210,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
         return self._histories.setdefault(tensor.untyped_storage(), _History())
 
     def _list_sources(self, tensor: Tensor) -> tuple[Tap, ...]:
-        """Return the submodules that have returned these values, perhaps with a class token beside them."""
+        """Return a `Tap` for each submodule that has returned this tensor, possibly reshaped or with extra tokens."""
         taps = []
         for path, shape in self._get_history(tensor).returned_by.items():
             has_more_tokens = len(shape) == 3 and shape[-1] == tensor.shape[-1] and shape.numel() > tensor.numel()
@@ -215,7 +223,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
         return may_pool and self._count_position_axes(output) < self._count_position_axes(argument)
 
     def _count_position_axes(self, tensor: Tensor) -> int:
-        """Return 0 for a vector, and at least 1 for several vectors, even if their positions are lost."""
+        """Return how many spatial and temporal axes a tensor has: 0 for a single vector, and otherwise at least 1."""
         if count_long_axes(tensor.shape) < 2:
             return 0
         labels = self.get_labels(tensor)

@@ -1,14 +1,16 @@
 """Follows each position of the input through the operators of a forward pass, to find where a token lies.
 
-A shape does not say what its axes mean. So every value gets a label, which moves with it:
+A tensor's shape does not show which axes are positions and which are channels. Every value therefore gets an integer
+label for its position, and each operator is applied to the labels too:
 
     convolution               numbers its grid      0 1 2
                                                     3 4 5
     transpose, flatten, cat   move the labels       cls 0 3 1 4 2 5
     attention, MLP, residual  keep them             cls 0 3 1 4 2 5    a class token, then 2 × 3 patches by columns
 
-Channels are the axis along which the label stays the same. Unlike the response to a local change of the input, labels
-do not blur with depth, and need no weights. Labels belong to a tensor's storage, so views share them.
+The channel axis is the axis along which the label stays the same. Labels stay exact in deep layers and need no real
+weights, which would not be true of perturbing the input and watching the output. Labels are attached to a tensor's
+storage, so views share them.
 """
 
 from __future__ import annotations
@@ -34,14 +36,14 @@ from .token_pooling import FunctionInterceptor, list_tensors
 
 log = logging.getLogger(__name__)
 
-# These labels are greater than all positions, because a reduction keeps the lowest label.
+# Special labels. A reduction keeps the lowest label, so these are larger than any position, which then wins.
 CLASS_TOKEN = 2**30
 LOST = CLASS_TOKEN + 1  # the result of an operator that is not understood
-NOWHERE = CLASS_TOKEN + 2  # padding and registers
-CLASS_TOKEN_NAME = re.compile(r"(cls|class)_?(tok|emb)|\bcls$")  # of a parameter
+NOWHERE = CLASS_TOKEN + 2  # for values without a position, such as padding and register tokens
+CLASS_TOKEN_NAME = re.compile(r"(cls|class)_?(tok|emb)|\bcls$")  # matches the parameter name of a class token
 MAX_INPUT_CHANNELS = 4
 
-# ATen's operators. Any other operator loses the positions, unless PyTorch tags it as pointwise.
+# ATen operators, grouped by their effect on positions. Other operators give the label LOST, unless they are pointwise.
 GRID_OPERATORS = re.compile(r"convolution|conv\dd|pool\dd|upsample|pixel_(un)?shuffle|grid_sampler|col2im")
 KEEPING_OPERATORS = re.compile(
     r"(batch|layer|group|rms)_norm|softmax|scaled_dot_product|dropout|channel_shuffle|quantize|elu(_|$)|sigmoid"
@@ -66,7 +68,7 @@ class _StorageLabels:
 
 @dataclass(frozen=True)
 class _Grid:
-    """The positions (N, *space) of an input or a convolution, numbered from `start`. N counts frames or views."""
+    """The range of labels for a grid of shape (N, *space), beginning at `start`. N counts frames or views."""
 
     start: int
     shape: tuple[int, ...]
@@ -90,6 +92,7 @@ class PositionTracker(TorchDispatchMode):
         self._latest_width = 0  # the channels of the latest convolution or matrix product
         self._is_paused = False
         for tensor in iter_leaves(batch):
+            # In an image or a clip (1, C, …), all channels of a pixel share a label. Otherwise each value has its own.
             if tensor.dim() >= 4 and tensor.shape[1] <= MAX_INPUT_CHANNELS:
                 self._set_labels(tensor, self._add_grid((1, *tensor.shape[2:])).make_labels().unsqueeze(1))
             else:
@@ -126,9 +129,10 @@ class PositionTracker(TorchDispatchMode):
         return labels.as_strided(tensor.shape, tensor.stride(), tensor.storage_offset())
 
     def find_layout(self, tensor: Tensor, batch_axis: int = 0) -> TokenLayout:
-        """Return how to read a tensor of this pass as tokens."""
+        """Return the `TokenLayout` of a tensor from this pass: its channel axis, patch grid and class tokens."""
         with self.paused():
             labels = self.get_labels(tensor).numpy()
+        # The batch has one input, so a longer batch axis means that frames or views were folded into that axis.
         fold = labels.shape[batch_axis]
         axes = [axis for axis in range(labels.ndim) if axis != batch_axis or fold > 1]
         found_axis = self._find_channel_axis(labels, batch_axis)
@@ -150,15 +154,18 @@ class PositionTracker(TorchDispatchMode):
         axes = [axis for axis in range(labels.ndim) if axis != batch_axis]
         if len(axes) == 1:
             return axes[0]
-        steady = [axis for axis in axes if _is_mostly_constant(labels, axis)]
-        if not steady:
+        constant_axes = [axis for axis in axes if _is_mostly_constant(labels, axis)]
+        if not constant_axes:
             return next((axis for axis in axes if labels.shape[axis] == 1), None)
-        if len(steady) > 1:  # the positions are lost, which `_arrange_tokens` reports
-            steady = [axis for axis in steady if labels.shape[axis] == self._latest_width]
-        return steady[0] if len(steady) == 1 else None
+        # Labels are constant along several axes if positions were lost. Pick the axis with the last layer's width.
+        if len(constant_axes) > 1:
+            constant_axes = [axis for axis in constant_axes if labels.shape[axis] == self._latest_width]
+        return constant_axes[0] if len(constant_axes) == 1 else None
 
     def _arrange_tokens(self, tokens: Array, unchanged: TokenLayout) -> TokenLayout:
-        """Return the layout that sorts the patches into their grid, if they fill that grid exactly once.
+        """Return a layout that arranges the patch tokens in their grid.
+
+        Unless each grid cell has exactly one token, the layout marks the positions as unknown.
 
         Args:
             tokens: The label of each token, (n,).
@@ -190,7 +197,7 @@ class PositionTracker(TorchDispatchMode):
         return np.flatnonzero(counts[:stop].numpy())
 
     def _to_coordinates(self, positions: Array) -> Sequence[Array]:
-        """Return the index of ascending positions on each axis of their grid, or nothing if they share no grid."""
+        """Convert sorted position labels to one array of coordinates per axis, or () if they are not in one grid."""
         if len(positions) == 0 or positions[-1] == LOST:
             return ()
         grid = self._find_grid(positions[0])
@@ -221,7 +228,10 @@ class PositionTracker(TorchDispatchMode):
         """Called when a function of PyTorch has returned to the model's code."""
 
     def _intercept(self, name: str, arguments: Sequence[Tensor], call: Callable[[], Any]) -> Any:
-        """Treat attention, recurrent layers and the STFT as single operators, whatever parts the device runs."""
+        """Run a PyTorch function. Attention, recurrent layers and the STFT are labeled as a whole.
+
+        These functions decompose into different operators on each device, so their parts are not followed.
+        """
         if self._is_paused:
             return call()
         if name == "scaled_dot_product_attention" or name in RECURRENT_FUNCTIONS:
@@ -239,7 +249,7 @@ class PositionTracker(TorchDispatchMode):
         return result
 
     def _label_sequence_outputs(self, name: str, arguments: Sequence[Tensor], outputs: Sequence[Tensor]) -> None:
-        """Label the outputs of attention or of a recurrent layer after the tokens of its first argument."""
+        """Give the outputs of attention or of a recurrent layer the positions of the tokens in its first argument."""
         labels = self.get_labels(arguments[0]).amin(-1)
         sequence = outputs[0]
         if name in RECURRENT_FUNCTIONS:
@@ -297,7 +307,7 @@ class PositionTracker(TorchDispatchMode):
         return _fill((), LOST)
 
     def _label_matrix_product(self, left: Tensor, right: Tensor) -> Tensor:
-        """A product keeps the positions of the left operand's rows, or else of the right operand's columns."""
+        """Label a matrix product like the rows of `left` if their labels vary, or else like the columns of `right`."""
         rows = self.get_labels(left).amin(-1, keepdim=True)
         columns = self.get_labels(right).amin(-2, keepdim=True)
         if _varies(rows, -2):
@@ -314,24 +324,26 @@ class PositionTracker(TorchDispatchMode):
             return self.get_labels(args[1])
         if name == "constant_pad_nd":
             return operator(self.get_labels(args[0]), args[1], NOWHERE)
-        if name == "im2col":  # takes only floats, and pads with zeros
+        # im2col takes only floats, and pads with zeros. Shifting the labels makes that padding come out as NOWHERE.
+        if name == "im2col":
             return operator(self.get_labels(args[0]).double() - NOWHERE, *args[1:]) + NOWHERE
         if any(map(self.is_tracked, list_tensors(args[1:]))):  # the indices depend on the input
             return _fill((), LOST)
         return operator(self.get_labels(args[0]), *tree_map_only(Tensor, Tensor.cpu, args[1:]))
 
     def _label_grid(self, before: Tensor, shape: Sequence[int]) -> Tensor:
-        """Number the positions of a layer's output, given the labels `before` the layer.
+        """Return the position labels for the output of a convolution or similar layer, whose input had `before`.
 
-        A layer that keeps the shape, such as a convolution within a window, keeps the labels from an earlier layer.
-        Any other layer is understood only if its batch holds whole frames, and not windows or several sequences.
+        If the layer keeps the shape of an earlier layer's output, it keeps the labels too. Otherwise the output gets a
+        new grid of labels. Positions are lost if the batch holds local windows of a frame, or several sequences.
         """
         if before.min() >= self._first_layer_label:
             num_patches = int((before < CLASS_TOKEN).sum())
             if before.shape == shape and num_patches and len(self._list_positions(before)) == num_patches:
                 return before
             corners = self._to_coordinates(self._list_positions(before.reshape(len(before), -1).amin(1)))
-            if len(corners) > 2 and (np.ptp(corners[-2]) or np.ptp(corners[-1])):  # in different rows or columns
+            # If the batch entries start at different rows or columns, they are local windows and not whole frames.
+            if len(corners) > 2 and (np.ptp(corners[-2]) or np.ptp(corners[-1])):
                 return _fill(shape, LOST)
         has_several_sequences = len(shape) == 2 and min(shape) > 1
         return _fill(shape, LOST) if has_several_sequences else self._number_grid(shape)
@@ -343,14 +355,19 @@ class PositionTracker(TorchDispatchMode):
         return self._add_grid(shape).make_labels()
 
     def _merge_labels(self, operands: Sequence[Tensor]) -> Tensor:
-        """Return the labels of the operand with the most positions. In a tie, the oldest (the residual stream) wins."""
+        """Choose the labels for an elementwise result: use the operand with the most distinct positions.
+
+        In a tie, the oldest operand is used, because in a residual connection it is the main path.
+        """
         by_age = sorted(operands, key=lambda tensor: self._storages[tensor.untyped_storage()].age)
         candidates = [self.get_labels(tensor) for tensor in by_age]
         oldest = candidates[0]
         if all(torch.equal(oldest, other) for other in candidates[1:]):
             return oldest
         counts = [len(self._list_positions(labels)) for labels in candidates]
-        if max(counts) <= 1:  # a class token that gathers patches, or a recurrent cell that takes its next input
+        # Each operand is a single token. Keep the highest label, so that a class token stays a class token, and a
+        # recurrent state takes the position of its latest input.
+        if max(counts) <= 1:
             return max(candidates, key=lambda labels: int(labels.min()))
         return candidates[counts.index(max(counts))]
 
@@ -360,7 +377,10 @@ def count_long_axes(shape: Sequence[int]) -> int:
 
 
 def _is_mostly_constant(labels: Array, axis: int) -> bool:
-    """Whether most neighbors on an axis have equal labels. Some channels may come from other patches or frames."""
+    """Whether most adjacent labels along an axis are equal.
+
+    A majority is enough, because some of a token's channels may come from other patches or frames.
+    """
     return labels.shape[axis] > 1 and bool((np.diff(labels, axis=axis) == 0).mean() > 0.5)
 
 

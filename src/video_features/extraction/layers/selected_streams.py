@@ -34,7 +34,7 @@ RESERVED_KEYS = (
 
 
 def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
-    """Apply the settings of `OutputSettings`. The first time, this loads the model to probe it.
+    """Return an extractor that computes what `pool`, `layers` or `modules` select. This may run the model.
 
     Raises:
         SettingsError: The model has no such output.
@@ -68,7 +68,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
 
 
 class SelectionProbe(ModelProbe[TracedOutputs]):
-    """Locates the selected tensors, and probes the model that returns them in place of its embedding."""
+    """A probe that finds the tensors that `pool`, `layers` or `modules` select, and checks a model that returns them."""
 
     def __init__(self, extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> None:
         super().__init__(extractor, stream, device)
@@ -89,7 +89,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         from .tracing import ModelTrace
 
         trace = ModelTrace(model, make_batch, self.stream.model, self.stream.vf_structure).select(self._selection)
-        self._with_shapes(self.stream, trace)  # refuses what cannot be pooled
+        self._with_shapes(self.stream, trace)  # called only to raise SettingsError if the tensors cannot be pooled
         return SubmoduleReader(model, [trace], self._selection, predicts=False), trace
 
     def parse_details(self, values: dict[str, Any]) -> TracedOutputs:
@@ -102,17 +102,22 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
 
     def _warn_about_guesses(self, trace: TracedOutputs) -> None:
         guess = trace.guess
-        # The built-in families pool their features, and not class scores.
+        # The guessed tensor might hold class scores. Built-in models never pool those, so they warn only if it is
+        # ambiguous.
         if guess is not None and (guess.is_ambiguous or not self._is_built_in):
             warning = guess.describe(self.stream.model, trace.input_size[0])
-            self._warn_once_per_run(warning, topic=guess.place)  # the shapes in the text differ between input sizes
+            # Deduplicate by place: the warning's text contains shapes, which differ between input sizes.
+            self._warn_once_per_run(warning, topic=guess.place)
         for name, layout in zip(trace.names, trace.layouts, strict=True):
             doubt = self._selection.describe_doubt([layout], name)
             if doubt is not None:
                 self._warn_once_per_run(doubt, topic=doubt)
 
     def _warn_once_per_run(self, warning: Message, *, topic: str) -> None:
-        """Every process of a run attaches its own probe, so workers pass on only what they find after that."""
+        """Log a warning once per topic.
+
+        The parent process logs the same warnings during `attach`, so a worker forwards only later warnings.
+        """
         if topic not in self._reported_topics:
             self._reported_topics.add(topic)
             log.warning(warning, extra={LOGGED_BY_PARENT: not self._is_attached})

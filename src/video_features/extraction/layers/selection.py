@@ -16,11 +16,13 @@ class ModelStructure:
     """What a family declares about its model, where a traced forward pass does not reveal it.
 
     Attributes:
-        feature_maps: The submodule whose output `pool` alone selects; or several, by the names of their arrays; or
-            `{}` if there is none. By default, the tensor that enters the final pooling, with a warning.
+        feature_maps: The name of the submodule whose output is pooled if only `pool` is given. Use a dict from array
+            name to submodule for several feature maps, or `{}` for a model without any. By default, the tensor that
+            enters the model's final pooling is used, with a warning.
         published_name: Maps the name of a submodule to its name in the authors' code. `modules` accepts both.
         space_first: Has no effect, since the order of the tokens is traced.
-        selects_layers: Whether the family's own model returns the selection, unless `modules` is set.
+        selects_layers: Whether the family's model implements `pool` and `layers` itself, so that only `modules` needs
+            tracing.
         redeclared: The settings of `OutputSettings` that the family declares again, with the same meaning.
     """
 
@@ -32,26 +34,28 @@ class ModelStructure:
 
 
 class Tap(NamedTuple):
-    """A place in a forward pass: the output or the input of a submodule, or the argument of a function of PyTorch."""
+    """A place to capture a tensor in a forward pass: a submodule's output or input, or a PyTorch function's argument."""
 
     kind: Literal["output", "input", "function"]
-    name: str  # of the function, or of the submodule in the module that the stream builds
-    call: int = 1  # which call of the function
+    name: str  # the function's name, or the submodule's path in the stream's model
+    call: int = 1  # for a function, the number of the call within the pass, counted from 1
 
 
 @dataclass(frozen=True)
 class TokenLayout:
-    """How to read a tensor as tokens. Indices count the tokens of one input. The fields are JSON values.
+    """Says where a tensor has its batch, channels, patches and class tokens. Token indices refer to one input.
+
+    All fields can be saved as JSON.
 
     Attributes:
-        grid: The patches: (h, w), (T, h, w), (n,), or empty for a vector.
+        grid: The shape of the patch grid: (h, w), (T, h, w), (n,), or empty for a single vector.
         width: The number of channels.
         fold: Entries on the batch axis per input, such as the frames of a clip that are encoded separately.
         start: The index of the first patch, if all others follow it in the order of the grid.
         order: The index of each patch, if the patches are not in the order of the grid.
         class_tokens: The indices of the tokens that come from a class token parameter. Each frame may have its own.
         other_tokens: The indices of the remaining tokens that are not patches, such as registers and padding.
-        unknown: What could not be established. `grid` then has the tensor's own axes.
+        unknown: Whether tracing failed to find the positions or the channels. `grid` then has the tensor's own axes.
     """
 
     grid: Sequence[int]
@@ -77,7 +81,7 @@ class TokenLayout:
 
 @dataclass(frozen=True)
 class GuessedMap:
-    """A tensor that was taken as the last feature map, although nobody declared it. The fields are JSON values.
+    """The tensor that tracing guessed to be the last feature map, described for a warning. The fields are JSON values.
 
     Attributes:
         place: Where the tensor is read, such as "the output of layer4".
@@ -132,7 +136,10 @@ class TracedOutputs:
 
 @dataclass(frozen=True, kw_only=True)
 class OutputSelection:
-    """See `OutputSettings`. Raises SettingsError for a combination that has no meaning with any model."""
+    """Which output of a model to save, and how to pool it. `OutputSettings` documents the fields.
+
+    Raises SettingsError for a combination of fields that is invalid for every model.
+    """
 
     pool: str | None = None
     layer: int | None = None
@@ -142,7 +149,11 @@ class OutputSelection:
 
     @classmethod
     def from_settings(cls, settings: Any, *, redeclared: Sequence[str] = ()) -> OutputSelection:
-        """Ignore a plug-in's own settings of the same names. Settings in `redeclared` keep their usual meaning."""
+        """Read the selection from a model's settings.
+
+        A plug-in's own setting named `pool`, for example, may mean something else. It is ignored unless its name is in
+        `redeclared`.
+        """
         names = [name for name in list_settings(Group.LAYERS) if name in redeclared or is_shared(settings, name)]
         return cls(**{name: getattr(settings, name) for name in names})
 
@@ -169,7 +180,7 @@ class OutputSelection:
 
     @property
     def setting(self) -> Setting:
-        """The setting that a message about the selection names."""
+        """The setting to mention in messages: `modules`, `layers` or `layer` if one is set, or else `pool`."""
         for name in ("modules", "layers", "layer"):
             if getattr(self, name) is not None:
                 return Setting(name, getattr(self, name))
@@ -180,7 +191,7 @@ class OutputSelection:
         return bool(self.modules) or (num_tensors > 1 and not self.has_layers)
 
     def for_time_steps(self, name: str) -> OutputSelection:
-        """Return the selection for a model with several time steps per input, of which each is pooled separately."""
+        """Adapt the selection to a model that returns several time steps per input, by pooling each step separately."""
         pools_each_step = self.pool in ("mean", "step") and (self.has_layers or self.modules)
         if self.pool is not None and not pools_each_step:
             cause = Message("{pool}: {} already returns one vector per time step", name, pool=self.pool)
@@ -188,7 +199,7 @@ class OutputSelection:
         return replace(self, pool="step")
 
     def resolve_layers(self, depth: int, *, first: int = 1) -> list[int]:
-        """Return the numbers of the selected layers of a model that has `first` … `depth`."""
+        """Return the numbers of the selected layers, for a model whose layers are numbered `first` to `depth`."""
         if self.layers == "all":
             numbers = list(range(1, depth + 1))
         elif self.layer is not None:
@@ -212,7 +223,7 @@ class OutputSelection:
         return shape if self.layers is None else (len(layers), *shape)
 
     def describe_doubt(self, layers: Sequence[TokenLayout], name: str) -> Message | None:
-        """Return a warning if the pooled values rest on something that could not be established."""
+        """Return a warning if pooling may be wrong because the class token or the tokens' positions are unknown."""
         unchanged = Hint("{pool} saves all of them, in the model's order", pool="tokens")
         for tokens in layers:
             if self.pool == "cls":

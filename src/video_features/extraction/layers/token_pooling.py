@@ -78,7 +78,8 @@ def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection)
     return LayerTokens(patches)
 
 
-@cache  # a copy in each pass would wait for the GPU, and cannot be part of a CUDA graph
+# Cached, because copying in every forward pass would synchronize with the GPU, and CUDA graphs do not allow it.
+@cache
 def _copy_to_gpu(indices: tuple[int, ...], device: torch.device) -> Tensor:
     return torch.tensor(indices, device=device)
 
@@ -93,7 +94,7 @@ def list_tensors(value: Any) -> list[Tensor]:
 
 
 def get_largest_tensor(tensors: Sequence[Tensor]) -> Tensor:
-    """Return the main argument of a call, as opposed to a query or a mask."""
+    """Return the tensor with the most elements, which is taken as a call's main input rather than a mask or query."""
     return max(tensors, key=Tensor.numel)
 
 
@@ -134,12 +135,15 @@ def capture_tensors(
     *,
     stops_early: bool = True,
 ) -> list[T]:
-    """Call `forward` until it has passed all `taps` of the model, and return `convert(index, tensor)` for each.
+    """Run `forward`, capture the tensor at each of the `taps`, and return `convert(index, tensor)` for each tap.
+
+    With `stops_early`, the forward pass is aborted once all tensors are captured.
 
     Tensors are converted at once, so that only pooled tensors stay in memory. `convert` must not return a view: the
     next module may work in place, as ReLU often does.
     """
-    if torch.compiler.is_compiling():  # a trace cannot be interrupted, but compilers drop what no output depends on
+    # Compilation cannot be aborted with an exception. The compiler removes the unused layers anyway.
+    if torch.compiler.is_compiling():
         stops_early = False
     captured: dict[int, T] = {}
     calls: Counter[str] = Counter()
@@ -188,7 +192,7 @@ def changing_passes_error() -> SettingsError:
 def _check_whole_batch(tensor: Tensor, layout: TokenLayout, batch: Any, name: str) -> None:
     """Raise SettingsError if a tensor covers only a part of the batch, as in a model that works in chunks."""
     if torch.compiler.is_compiling() or torch.jit.is_tracing():  # type: ignore[attr-defined, no-untyped-call]
-        return  # a comparison would fix the batch size of the graph
+        return  # comparing sizes during tracing would hard-code the batch size in the graph
     batch_size = len(next(iter_leaves(batch)))
     if tensor.shape[layout.batch_axis] != batch_size * layout.fold:
         raise SettingsError(
@@ -198,10 +202,10 @@ def _check_whole_batch(tensor: Tensor, layout: TokenLayout, batch: Any, name: st
 
 
 class SubmoduleReader(nn.Module):
-    """Replaces the features of a stream's model with pooled tensors from within it.
+    """Wraps a model so that it returns pooled intermediate tensors in place of its usual features.
 
     Args:
-        traces: One trace for each input size. The probe adds to this list before a new size arrives.
+        traces: The tensors to capture, for each input size. `SelectionProbe` appends to this list for each new size.
         predicts: Whether to run the whole model, and return its logits too.
     """
 

@@ -1,8 +1,8 @@
-"""The passes of the probe that find the selected tensors of any model, and how to read them.
+"""Finds the tensors that `pool`, `layers` or `modules` select in any model, using three forward passes.
 
-1. One input shows which submodules run, and which tensor enters the final pooling.
-2. Two inputs show the axis of each tensor that grows with the batch.
-3. One input shows where its channels and positions are.
+1. A pass with one input shows which submodules run, and which tensor enters the final pooling.
+2. A pass with two inputs shows which axis of each tensor is the batch axis.
+3. Another pass with one input shows which axes of each tensor are channels and positions.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ MAX_MODULES_IN_WARNING = 24
 
 
 class ModelTrace:
-    """Locates a selection in a stream's model. `make_batch` maps indices of test inputs to a batch."""
+    """Finds the selected tensors in a model by running it. `make_batch(0, 1)` must batch the test inputs 0 and 1."""
 
     def __init__(self, model: nn.Module, make_batch: Callable[..., Any], name: str, structure: ModelStructure) -> None:
         self._model = model
@@ -40,8 +40,9 @@ class ModelTrace:
         self._name = name
         self._structure = structure
         self._counts: Counter[str] = Counter()  # the calls of each submodule, by its path in the model
-        self._paths: dict[str, str] = {}  # of the submodules that run, by their names in the original model
-        self._shapes: dict[str, Sequence[int]] = {}  # of each submodule's output, by its path
+        # For each submodule that runs: {its name in the original model: its path in our wrapped model}.
+        self._paths: dict[str, str] = {}
+        self._shapes: dict[str, Sequence[int]] = {}  # the shape of each submodule's output, by path
         self._output_shape: Sequence[int] = ()
 
     def select(self, selection: OutputSelection) -> TracedOutputs:
@@ -66,7 +67,7 @@ class ModelTrace:
         return TracedOutputs(input_size, list(taps), list(taps.values()), layouts, guess)
 
     def _describe_guess(self, tap: Tap, maps: Sequence[FeatureMap]) -> GuessedMap | None:
-        """Describe the first map, which is read at `tap`. Return None if it is declared, and is the only map."""
+        """Describe the chosen feature map, `maps[0]`, for a warning. Returns None if the choice was not a guess."""
         taken = maps[0]
         others = [found for found in maps if self._choose_tap(found) not in taken.taps]
         if taken.is_declared and not others:
@@ -104,10 +105,10 @@ class ModelTrace:
             if tensor is not None and tensor.dim() > 1:
                 self._counts[path] += 1
                 self._shapes[path] = tensor.shape
-                self._output_shape = tensor.shape  # the whole model returns last
+                self._output_shape = tensor.shape  # overwritten until the last hook, which is the whole model's
 
         model, batch = self._model, self._make_batch(0)
-        # TorchScript supports no hooks.
+        # Skip TorchScript modules, recognized by their attribute `_c`, because they support no hooks.
         modules = {path: module for path, module in model.named_modules() if not hasattr(module, "_c")}
         maps = []
         with ExitStack() as hooks:
@@ -122,7 +123,7 @@ class ModelTrace:
         return maps
 
     def _find_layouts(self, taps: Sequence[Tap], maps: Sequence[FeatureMap]) -> list[TokenLayout]:
-        """Return the layout of each tapped tensor. Its batch axis is the axis that doubles with a second input."""
+        """Return the layout of the tensor at each tap. The batch axis is the axis that doubles with two inputs."""
         model = self._model
         pair_shapes: Sequence[Sequence[int]] = [()] * len(taps)
         try:
@@ -137,7 +138,7 @@ class ModelTrace:
         def find_layout(index: int, tensor: Tensor) -> TokenLayout:
             tap = taps[index]
             if tap.kind == "function" and tracker.tracked_calls[tap.name] + 1 != maps[0].tracked_call:
-                raise changing_passes_error()  # the tap's number now belongs to another call
+                raise changing_passes_error()  # the function's Nth call is not the same call as in the first pass
             if tensor.shape == pair_shapes[index] and not tracker.is_tracked(tensor):
                 cause = Message("{modules}: an output of {} does not depend on the input", self._name)
                 raise SettingsError(cause, hints=["choose a later submodule"])
@@ -185,7 +186,10 @@ class ModelTrace:
         return path
 
     def _list_candidates(self, wrong_name: str = "", *, limit: int = MAX_LISTED_MODULES) -> str:
-        """List the submodules below the valid start of a name, as many levels deep as a message has room for."""
+        """Return submodule names to suggest, dropping the deepest levels while there are more than `limit` names.
+
+        If `wrong_name` starts with a valid path, as "encoder.typo" does, only the submodules below it are listed.
+        """
         names = self._list_selectable()
         parent = ""
         for part in wrong_name.split("."):
@@ -198,7 +202,11 @@ class ModelTrace:
         return _join_names(names)
 
     def _find_blocks(self, selection: OutputSelection) -> list[str]:
-        """Return the names of a transformer's layers: the only list of blocks of one class with layer normalization."""
+        """Return the names of a transformer's layers.
+
+        The layers are recognized as a list of modules that have one class and contain a layer normalization. Raises
+        SettingsError unless the model has exactly one such list.
+        """
         names = {path: name for name, path in self._paths.items() if self._counts[path] == 1}
         stacks = []
         for path, container in self._model.named_modules():
@@ -224,7 +232,7 @@ class ModelTrace:
 
 
 def find_layouts(model: nn.Module, batch: Tensor, compute: Callable[[Tensor], Sequence[Tensor]]) -> list[TokenLayout]:
-    """Return the layout of each tensor that a library's function computes from a batch of one input."""
+    """Call `compute` on a batch of one input, and return the `TokenLayout` of each tensor that it returns."""
     tracker = PositionTracker(model, batch)
     with tracker.tracking():
         outputs = compute(batch)
@@ -238,7 +246,7 @@ def _unwrap(model: Any) -> nn.Module:
 
 
 def _name_submodules(model: Any) -> dict[str, nn.Module]:
-    """Return the submodules by their names in the original model, inside wrappers that have `get_wrapped_modules`."""
+    """Return the submodules by their names in the original model, without the prefixes that our wrappers add."""
     if not hasattr(model, "get_wrapped_modules"):
         return {name: module for name, module in model.named_modules() if name}
     named: dict[str, nn.Module] = {}

@@ -17,17 +17,18 @@ log = logging.getLogger(__name__)
 
 # Relative to the largest value. A GPU picks other kernels for another batch size, and they round differently.
 TOLERANCES = {"fp32": TOLERANCE, "tf32": 1e-2, "fp16": 1e-2, "bf16": 5e-2}
-MAX_PADDED_INPUTS = 8  # compared in a runtime that pads each single input to a full batch
+# If the runtime pads every single input to a full batch, rerunning inputs is slow, so only this many are compared.
+MAX_PADDED_INPUTS = 8
 
 Outputs = tuple[Array, Array | None]  # features and logits
 Comparison = Callable[[Array, Array], bool]
 
 
 class BatchCheck:
-    """Runs a model's batches, and compares the first batch with its inputs alone.
+    """Runs a model's batches, and checks that the first batch gives the same features as its inputs run one by one.
 
-    A later batch is compared too if it is at least twice as large. After a mismatch, every input runs alone.
-    Threads need no lock: each batch that starts before the verdict is compared itself.
+    A later batch is checked too if it is at least twice as large. After a mismatch, every input runs alone. No lock is
+    needed: a batch that starts before the first check has finished simply runs its own check.
     """
 
     def __init__(self, on_mismatch: Callable[[], None]) -> None:
@@ -41,7 +42,8 @@ class BatchCheck:
             return run_one_by_one(runner, inputs)
         if len(inputs) < 2 * self._compared_size:
             outputs = runner(inputs, size)
-            if len(inputs) == 1 or len(outputs[0]) == len(inputs):  # a submodule may see only a chunk of the batch
+            # Outputs are missing if the model splits its batch into chunks and a hooked submodule saw only one chunk.
+            if len(inputs) == 1 or len(outputs[0]) == len(inputs):
                 return outputs
         else:
             confirmed = _run_and_compare(runner, agree, inputs, size)
@@ -66,7 +68,7 @@ def _run_and_compare(runner: ModelRunner, agree: Comparison, inputs: Sequence[An
     indices = list(range(len(inputs)))
     if runner.runtime.pads and len(inputs) > MAX_PADDED_INPUTS:
         indices = np.linspace(0, len(inputs) - 1, MAX_PADDED_INPUTS, dtype=int).tolist()
-    # With `size`, a runtime pads each input with copies of itself, and needs no conversion for another batch size.
+    # Passing `size` lets the runtime pad each input to the usual batch size, so the model is not converted again.
     alone, _ = run_one_by_one(runner, [inputs[index] for index in indices], size)
     return (features, logits) if agree(features[indices], alone) else None
 
@@ -83,10 +85,13 @@ def _copy_outputs(outputs: Outputs) -> Outputs:
 
 
 def is_close(actual: Array, expected: Array, tolerance: float = TOLERANCE) -> bool:
-    """Compare relative to the largest value. NaN counts as zero here; the run reports any NaN in real features."""
+    """Return whether two arrays agree within `tolerance` times the largest expected value. NaN counts as zero."""
     return measure_difference(np.nan_to_num(actual), np.nan_to_num(expected)) <= tolerance
 
 
 def copy_arrays(model_input: Any) -> Any:
-    """Copy an input's NumPy arrays, which a batch of one would share with the model. Stacking copies tensors anyway."""
+    """Copy the NumPy arrays in a model input, so that a model that works in place cannot modify the originals.
+
+    Tensors need no copy, because stacking them into a batch always copies them.
+    """
     return map_leaves(model_input, lambda leaf: leaf.copy() if isinstance(leaf, np.ndarray) else leaf)

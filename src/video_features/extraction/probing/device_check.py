@@ -27,13 +27,14 @@ from ..stream import Stream
 
 log = logging.getLogger(__name__)
 
-# Relative to the largest value. Both sides compute in fp32 with TF32 off, and GPU decoding and preprocessing are exact,
-# so only the order of sums differs. Our parity tests allow 1e-4 for that on a CPU, and cuDNN's Winograd and FFT
-# convolutions round more. This is too tight for TF32, fp16 or bf16, which keep at most 3 digits.
+# The allowed difference, relative to the largest value. The CPU and the device both compute in fp32 on identical
+# inputs, so they differ only in the order of summation. That accounts for up to 1e-4 between CPUs, and for more with
+# cuDNN's Winograd and FFT convolutions. TF32, fp16 and bf16 keep at most 3 digits, and would not pass.
 TOLERANCE = 1e-3
-# Flow models warp by their own estimate, which amplifies rounding, and I3D quantizes the flow to steps of 0.4 %.
+# Flow models amplify rounding errors, because they warp by their own estimate. I3D also rounds flow to steps of 0.4%.
 FLOW_TOLERANCE = 1e-2
-BATCH_SIZE = 2  # some faults spare the first input: https://github.com/pytorch/pytorch/issues/169342
+# Some MPS bugs affect only the inputs after the first: https://github.com/pytorch/pytorch/issues/169342
+BATCH_SIZE = 2
 FRAME_HEIGHT, FRAME_WIDTH = 240, 320
 
 
@@ -47,8 +48,8 @@ def find_device_fault(
 
     Args:
         specs: Each stream and its model, in the order of computation.
-        has_frames: Whether an item has a frame.
-        num_samples: The audio samples of an item, if it has any.
+        has_frames: Whether the models take frames.
+        num_samples: The number of audio samples per input item, or None if the models take no audio.
 
     Raises:
         WeightsError: A checkpoint does not match its model.

@@ -1,4 +1,7 @@
-"""The inputs that a `ModelProbe` generates. Saved signatures depend on the two test inputs, so they must not change."""
+"""Generates test inputs for a `ModelProbe`.
+
+Do not change the two test inputs: saved outputs record a model's results for them, to detect changes of the model.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,8 @@ from ..stream import Stream
 from .device_check import make_test_item
 from .probe_result import Shape
 
-ITEMS_PER_INPUT = 3  # a longer clip repeats the items
+# The number of distinct frames in a test input. A longer clip repeats them.
+ITEMS_PER_INPUT = 3
 NUM_ITEMS = 2 * ITEMS_PER_INPUT
 
 
@@ -52,7 +56,8 @@ class GeneratedInputs:
         They expose a model that clamps or scales by the maximum of its whole batch, as Whisper's log-mel does.
         """
         dark = self._make_frame(0) // 4
-        noise = self._make_noise(0) / 100  # without it, most frequencies would hold only rounding errors
+        # Add faint noise, or else most bins of the tone's spectrogram would contain only rounding errors.
+        noise = self._make_noise(0) / 100
         tone = 0.9 * np.sin(np.arange(len(noise), dtype=np.float32) / 6) + noise
         items = [self._preprocess_media(dark, np.zeros_like(tone)), self._preprocess_media(255 - dark, tone)]
         return [self._collate([item]) for item in items]
@@ -60,7 +65,8 @@ class GeneratedInputs:
     def _make_frame(self, index: int) -> RGB:
         """Return colored tiles. Each frame is brighter than the previous frame, so that even their means differ."""
         brightest = 256 * (index + 1) // NUM_ITEMS
-        tiles = np.random.RandomState(index).randint(0, brightest, (15, 20, 3), np.uint8)  # the same in every NumPy
+        # RandomState, unlike default_rng, gives the same numbers in every version of NumPy.
+        tiles = np.random.RandomState(index).randint(0, brightest, (15, 20, 3), np.uint8)
         return _resize_nearest(tiles, (*self._frame_size, 3))
 
     def _make_noise(self, index: int) -> Array:

@@ -1,4 +1,4 @@
-"""`ModelMeasurer`: builds or borrows a model, and runs the passes that a `ModelProbe` asks for."""
+"""`ModelMeasurer`: runs the test passes of a `ModelProbe`, on a temporary copy of a model or on the loaded model."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ CLIP_AXES = 4  # (C, T, H, W)
 
 
 class ModelMeasurer(Generic[Details]):
-    """Measures a model without ever holding two copies of it on a GPU. For `only_plans`, see `ProbeOptions`."""
+    """Runs a model on test inputs, without ever holding two copies on a GPU. For `only_plans`, see `ProbeOptions`."""
 
     def __init__(self, probe: ModelProbe[Details], host: ModelHost, *, only_plans: bool) -> None:
         self._probe = probe
@@ -53,7 +53,10 @@ class ModelMeasurer(Generic[Details]):
         self._spare_model: nn.Module | None = None  # see `measure_layout`
 
     def measure_copy(self, inputs: Sequence[Any], device: Device) -> ProbeResult[Details]:
-        """Build a copy of the model, and run the passes that the docstring of `probe.py` lists."""
+        """Build a temporary model, and test its output shape, its determinism, and whether batching affects it.
+
+        A user's model is also built a second time, to detect random weights or hidden state.
+        """
         with probing_on(device):
             wrapper, result, second_features = self._compare_passes(self._build_model(device), inputs, device)
             if not result.is_deterministic or not self._stream.vf_model_slot.is_custom:
@@ -69,7 +72,7 @@ class ModelMeasurer(Generic[Details]):
             return result
 
     def measure_first_real_inputs(self, runner: ModelRunner, inputs: Sequence[Any]) -> ProbeResult[Details]:
-        """Run the deferred probe on the loaded model. A model with a state is built again afterward."""
+        """Test the loaded model on real inputs. If it may be stateful, rebuild it, so that the test has no effect."""
         with self._borrow_wrapper(runner) as loaded:
             result = self._compare_passes(loaded.model, inputs, runner.device)[1]
             if not result.is_deterministic:
@@ -78,7 +81,7 @@ class ModelMeasurer(Generic[Details]):
         return result
 
     def measure_layout(self, inputs: Sequence[Any], runner: ModelRunner | None) -> ProbeResult[Details]:
-        """Return the first result, with the shape and the details that the outputs have for these inputs."""
+        """Measure the output shape and details for a new input size. Other fields are copied from the first result."""
 
         def measure(model: nn.Module, device: Device) -> ProbeResult[Details]:
             passes = ProbePasses(inputs, device)
@@ -89,7 +92,8 @@ class ModelMeasurer(Generic[Details]):
         if runner is not None and isinstance(runner.runtime, TorchRuntime) and self._probe.test_result.is_deterministic:
             with self._borrow_wrapper(runner) as loaded:
                 return measure(loaded.model, runner.device)
-        # OpenVINO and a dry run have no model in PyTorch, and test inputs must not reach a loaded model with a state.
+        # Use a spare copy of the model. Either no PyTorch model is loaded (with OpenVINO, or in a dry run), or the
+        # loaded model may be stateful and must not see test inputs.
         device = self._probe.choose_device() if runner is None else CPU
         with probing_on(device):
             if self._spare_model is None:
@@ -144,7 +148,8 @@ class ModelMeasurer(Generic[Details]):
         with log_and_ignore(Exception, log, "%s rejects contrasting inputs", self._stream.model), fork_random_states(0):
             passes = ProbePasses(self._probe.generated_inputs.make_contrasting_inputs(), device)
             together = passes.compute(wrapper, 0, 1)
-            expected = np.concatenate([passes.compute(wrapper, 0), together[1:]])  # the loud input only sets the scale
+            # Compare only the quiet or dark input with its result alone. The other input is there to disturb it.
+            expected = np.concatenate([passes.compute(wrapper, 0), together[1:]])
             return not self._probe.outputs_agree(result.details, TOLERANCES[result.precision], together, expected)
         return False
 
@@ -162,7 +167,7 @@ class ModelMeasurer(Generic[Details]):
     def _borrow_wrapper(self, runner: ModelRunner) -> Iterator[Any]:
         """Yield the loaded model's wrapper, which holds the model in its attribute `model`."""
         assert isinstance(runner.runtime, TorchRuntime)
-        # A deferred model may have failed only for lack of autocast.
+        # A model that rejected the generated inputs in fp32 may need autocast, so use the run's precision for it.
         precision = runner.precision if self._probe.is_deferred else "fp32"
         with probing_on(runner.device, precision), runner.runtime.lend_model() as wrapper:
             yield wrapper

@@ -1,4 +1,4 @@
-"""`PackedOutputs`: lets a model return a dictionary or integers, although runtimes carry one tensor of floats."""
+"""`PackedOutputs`: packs a model's dictionary or integer outputs into the single float tensor that runtimes expect."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from ...errors import SettingsError
 from .probe_result import PackedLayout
 
-MAX_EXACT_INTEGER = 2**53  # in float64
+MAX_EXACT_INTEGER = 2**53  # float64 represents all integers up to this value exactly
 
 
 class PackedOutputs(nn.Module):

@@ -66,9 +66,9 @@ class ProbeOptions:
     """How this process probes the models that it builds.
 
     Attributes:
-        known: Findings to reuse, such as the findings of an extractor that is already loaded.
+        known: Results of earlier probes to reuse, for example from an extractor that is already loaded.
         ask_worker: Has a worker process probe the user's models, and returns its findings.
-        avoids_gpu: The GPUs belong to workers, so whatever this process has to probe runs on the CPU.
+        avoids_gpu: Probe on the CPU, because the GPUs are reserved for the worker processes.
         only_plans: The models will run on another machine, so this process may be unable to build them.
     """
 
@@ -97,7 +97,7 @@ def collect_findings(extractors: Sequence[Extractor]) -> FindingsByKey:
 
 
 class ModelProbe(ABC, Generic[Details]):
-    """Probes the model of a stream.
+    """Runs a stream's model on test inputs to find its output shapes, and whether it is deterministic and batchable.
 
     A subclass wraps the model so that it returns the features to save, and describes those features in its `Details`.
 
@@ -124,7 +124,7 @@ class ModelProbe(ABC, Generic[Details]):
         self.has_asked_worker = False
 
     def attach(self) -> Stream:
-        """Probe on generated inputs, and return the stream with its shapes, as far as they are known.
+        """Run the probe on generated inputs, and return the stream with the output shapes that were found.
 
         Raises:
             SettingsError: The model's outputs cannot be saved.
@@ -141,6 +141,7 @@ class ModelProbe(ABC, Generic[Details]):
         slot.probe = self
         if self.findings.test_shape is not None:
             return self.fit_to_items(self.stream, self.findings.test_shape)
+        # The model rejected the generated inputs, so it will be probed on its first real inputs.
         stream = self.stream if self.has_declared_shape else self.stream.changed(embedding_shape=UNKNOWN_SHAPE)
         if isinstance(stream.preprocess, ImageTransform):
             return stream
@@ -169,7 +170,7 @@ class ModelProbe(ABC, Generic[Details]):
 
     @property
     def test_result(self) -> ProbeResult[Details]:
-        """The first result. Unless the probe is deferred, it does not depend on any video."""
+        """The result of the first probe, which used generated inputs unless the model rejected them."""
         return next(iter(self.findings.results.values()))
 
     @property
@@ -184,7 +185,7 @@ class ModelProbe(ABC, Generic[Details]):
 
     @property
     def needs_plain_pytorch(self) -> bool:
-        """Whether a conversion or a CUDA graph could freeze the model's state, or round its integers."""
+        """Whether to avoid OpenVINO and CUDA graphs, which could freeze the model's state or round integer outputs."""
         return self.is_deferred or not self.test_result.is_deterministic or self.has_integers
 
     @abstractmethod
@@ -203,7 +204,10 @@ class ModelProbe(ABC, Generic[Details]):
         return [features]
 
     def create_signature(self) -> ModelSignature:
-        """Return what the model computes for the generated inputs. A deferred probe has no signature."""
+        """Summarize the model's results for the generated inputs, so that later runs can detect a changed model.
+
+        Must not be called if the model has rejected the generated inputs (`is_deferred`).
+        """
         assert self.findings.test_shape is not None
         result = self.test_result
         if self.findings.has_random_transform:
@@ -229,7 +233,8 @@ class ModelProbe(ABC, Generic[Details]):
         """Return the run's device if it is known to work here, or else the CPU."""
         try:
             device = choose_device(self._device_name)
-        except SettingsError as error:  # only the workers of a cluster may have the device
+        # On a cluster, the device may exist only on the workers' machines.
+        except SettingsError as error:
             log.debug("Probing %s on the CPU: %s", self.stream.model, error)
             return CPU
         return CPU if device.is_provisional else device
@@ -238,12 +243,13 @@ class ModelProbe(ABC, Generic[Details]):
 
     def find_result(self, item_shape: Shape) -> ProbeResult[Details] | None:
         """Return the result for preprocessed items of this shape, if the model has been probed at that size."""
-        if self._extractor.audio is not None and self.findings.results:  # a file's last window may have any length
+        # One result serves all audio lengths, since the last window of each file may have a different length.
+        if self._extractor.audio is not None and self.findings.results:
             return self.test_result
         return self.findings.results.get(item_shape)
 
     def run(self, item_shape: Shape) -> ProbeResult[Details]:
-        """Return the result for this shape, which a dry run has to measure. Raises SettingsError if the model fails."""
+        """Return the probe's result for inputs of this shape, running the model if needed. Raises SettingsError."""
         result = self.find_result(item_shape)
         if result is not None:
             return result
@@ -269,7 +275,7 @@ class ModelProbe(ABC, Generic[Details]):
         return result
 
     def report(self, result: ProbeResult[Details]) -> None:
-        """Warn about what a new result shows."""
+        """Warn if a result shows that the model is not deterministic, or cannot run in batches."""
         log.debug("The probe of %s found %s", self.stream.model, result)
         name = self.stream.model
         if not result.is_deterministic:
@@ -299,8 +305,9 @@ class ModelProbe(ABC, Generic[Details]):
         return GeneratedInputs(self._extractor, self.stream, self.findings.frame_size)
 
     def _try_test_sizes(self) -> None:
-        """Probe at the first test size that the model accepts. If it accepts no size, defer the probe."""
-        failures: list[Message] = []  # not the errors, whose tracebacks would keep the model in memory
+        """Probe with each test frame size until the model accepts one. If none works, wait for real inputs."""
+        # Keep only the messages, because the errors' tracebacks would keep the model in memory.
+        failures: list[Message] = []
         tried_shapes = set()
         can_defer = self.has_declared_shape
         for frame_size in TEST_FRAME_SIZES:
@@ -313,6 +320,7 @@ class ModelProbe(ABC, Generic[Details]):
                     return
             except (SettingsError, MediaError) as error:
                 log.debug("Probing %s on frames of %s failed: %s", self.stream.model, frame_size, error)
+                # If the first failure is about the input and not the settings, real inputs may still work.
                 if not failures and isinstance(error, InputRejectedError | MediaError):
                     can_defer = True
                 failures.append(to_message(error))
@@ -375,7 +383,7 @@ class ModelProbe(ABC, Generic[Details]):
         result = self.find_result(item_shape)
         if result is not None:
             return self._run_checked(runner, result, inputs, size)
-        # A single tensor needs no probe at a new size: the first batch shows its shape.
+        # The input size is new, but the model returns a single tensor, so this batch reveals the output shape.
         features, logits = self._run_checked(runner, self.test_result, inputs, size)
         self.findings.results.setdefault(item_shape, replace(self.test_result, shape=features.shape[1:]))
         return features, logits
@@ -388,7 +396,8 @@ class ModelProbe(ABC, Generic[Details]):
         if not result.is_batch_independent:
             self._warn_about_batches()
             return run_one_by_one(runner, inputs)
-        if not result.is_deterministic:  # further passes would change its state
+        # Skip the batch check, because its extra passes could change the model's state.
+        if not result.is_deterministic:
             return runner(inputs, size)
         precisions = [result.precision, runner.precision, "tf32" if self._extractor.settings.tf32 else "fp32"]
         tolerance = max(TOLERANCES[precision] for precision in precisions)
@@ -400,7 +409,7 @@ class ModelProbe(ABC, Generic[Details]):
         return not self.findings.results or self.has_layout_per_size
 
     def _probe_loaded_model(self, runner: ModelRunner, item_shape: Shape, real_inputs: Sequence[Any]) -> None:
-        """Add the result for a new input size. Raises SettingsError if the model cannot run without that result."""
+        """Probe the loaded model at a new input size. A failure raises SettingsError, unless a shape is declared."""
         try:
             if not self.findings.results:
                 result = self.measurer.measure_first_real_inputs(runner, real_inputs)
@@ -410,8 +419,10 @@ class ModelProbe(ABC, Generic[Details]):
                 result = self._measure_further_size(item_shape, runner)
         except SettingsError as error:
             if not self.has_declared_shape:
-                raise SettingsError(to_message(error)) from error  # outcomes name the public class
-            self._unprobed_shapes.add(item_shape)  # it may only reject batches of one
+                # Raise a plain SettingsError, so that outcomes do not show the name of an internal subclass.
+                raise SettingsError(to_message(error)) from error
+            # Run the model unchecked. It may have failed only because the probe uses batches of one.
+            self._unprobed_shapes.add(item_shape)
             self.warn_once(Message("{} runs without checks: {}", self.stream.model, to_message(error)))
             return
         self._add_result(item_shape, result)

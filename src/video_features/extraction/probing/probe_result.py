@@ -36,13 +36,13 @@ class ProbeResult(Generic[Details]):
 
 @dataclass
 class ProbeFindings(Generic[Details]):
-    """All that is known about one model. Probes of the same model share it, and a worker can send it to its parent.
+    """All probe results for one model. Probes of that model share them, and a worker can send them to its parent.
 
     Attributes:
         frame_size: The size of the generated frames that the model has accepted.
         test_shape: The shape of a preprocessed test item, or None if the model has rejected all generated inputs.
         results: The result for each shape of the preprocessed items, in the order of measurement.
-        details: The details of each measured result. A loaded model may hold this list, and sees it grow.
+        details: The `details` of each result. A loaded `SubmoduleReader` shares this list, so only append to it.
         has_random_transform: Whether the transform gives other results for the same input.
         warnings: The warnings that have been logged.
     """

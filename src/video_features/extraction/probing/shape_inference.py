@@ -1,4 +1,4 @@
-"""Finds the keys, shapes and dtypes of a model's own outputs, and probes a user's model even if it declares them."""
+"""Runs a model to find its output keys, shapes and dtypes. Users' models are run even with declared shapes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
     streams = []
     for stream in extractor.streams:
         slot = stream.vf_model_slot
-        if slot.probe is not None:  # by `select_outputs`
+        if slot.probe is not None:  # `select_outputs` has already probed this stream
             streams.append(stream)
         elif stream.embedding_shape == UNKNOWN_SHAPE:
             if not _has_one_pass_per_embedding(stream):

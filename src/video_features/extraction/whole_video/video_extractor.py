@@ -62,12 +62,12 @@ class VideoFunctions(Protocol):
 
 @dataclass(kw_only=True, repr=False)
 class VideoExtractor(Extractor):
-    """An extractor without streams: its keys and shapes are known only once a video is computed.
+    """The extractor of a `VideoModel`. Its output keys and shapes are known only after a video has been computed.
 
     Attributes:
         weights: The checkpoint, if the model declares one.
         model: After `load_on`, the result of `load_model`.
-        warned_topics: What the results of `compute` have been warned about, so that each warning comes only once.
+        warned_topics: The topics of the warnings that were already given, so that each warning is given only once.
     """
 
     settings: VideoModelSettings
@@ -124,7 +124,7 @@ class VideoExtractor(Extractor):
         *,
         has_own_grid: bool,
     ) -> Sampler:
-        """Return a sampler that selects nothing, and only names the track: the video, or else the audio."""
+        """Return a placeholder sampler that only provides `track`: the video track, or else the audio track."""
         sampler = Sampler(segment)
         try:
             sampler.track = source.frame_track(self._read_options)
@@ -134,7 +134,8 @@ class VideoExtractor(Extractor):
 
     @property
     def vf_is_deterministic(self) -> bool:
-        return False  # a list may repeat a video to draw several random augmentations
+        # The user's code may be random on purpose, as when a list repeats a video to get several augmentations.
+        return False
 
     @property
     def vf_output_spec(self) -> OutputSpec:
@@ -171,7 +172,7 @@ class VideoExtractor(Extractor):
         )
 
     def can_read_ahead(self, input_parts: list[object]) -> bool:
-        """Return whether the next `read` may run during the `compute` of these inputs. See `list_parts`."""
+        """Return whether the next `read` may overlap with `compute`. `input_parts` are the objects in its inputs."""
         if self._device.type == "mps":  # `read` may use the device too, and two threads on MPS abort the process
             return False
         if self._shared_state is None:
@@ -197,14 +198,17 @@ def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> An
     except (Exception, SystemExit) as error:
         frames = traceback.extract_tb(error.__traceback__)
         code = getattr(inspect.unwrap(method), "__code__", None)
-        own = [frame for frame in frames if code is not None and frame.filename == code.co_filename]
+        user_frames = [frame for frame in frames if code is not None and frame.filename == code.co_filename]
         cause = strip_location(error_message(error), location)
-        if own:
-            line = f" (`{own[-1].line}`)" if own[-1].line else ""
-            cause = Message("{}, line {}{}: {}", Path(own[-1].filename).name, own[-1].lineno, line, cause)
+        if user_frames:
+            line = f" (`{user_frames[-1].line}`)" if user_frames[-1].line else ""
+            cause = Message(
+                "{}, line {}{}: {}", Path(user_frames[-1].filename).name, user_frames[-1].lineno, line, cause
+            )
         if location:
             cause = Message("{}: {}", location, cause)
-        if isinstance(error, AssertionError) and "daemonic processes" in str(error):  # it has no type of its own
+        # multiprocessing raises a plain AssertionError when a worker process tries to start a child process.
+        if isinstance(error, AssertionError) and "daemonic processes" in str(error):
             cause = Message("{}", cause, hints=[CHILD_PROCESS_HINTS])
         error_class = MediaError if isinstance(error, MediaError) else UnexpectedError
         raise error_class(cause) from error
