@@ -43,7 +43,8 @@ from .request import Request
 log = logging.getLogger(__name__)
 
 Array = npt.NDArray[Any]
-# {relative path of the first crop's file: [digest of its inputs, size of each crop's file, ...]}
+# Records which files were written: {relative path: [digest of the inputs, size in bytes, ...]}. If each crop has its
+# own file, the key is the first crop's path, and there is one size per crop.
 BenchmarkIndex = dict[str, list[str | int | None]]
 STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
 
@@ -80,7 +81,7 @@ def _check_recipe_name(recipe: Recipe, run: RunSettings) -> None:
 
 
 def _check_one_model_per_feature(recipe: Recipe, request: Request) -> None:
-    """Raise SettingsError if a name in the recipe's files is a model, or a feature that runs with several models."""
+    """Raise SettingsError unless each feature in the recipe's files runs under its own name, with a single model."""
     features = [request.get_feature(name) for name in request.features]
     for name in sorted({name for file in recipe.files for name in file.features}):
         feature = request.get_feature(name)
@@ -118,7 +119,9 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
         return 0
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)  # another process may have written the same files
-        if any(file.is_shared for file in recipe.files):  # keep the videos that another process has added
+        # A file that holds all videos must include any videos that another process has just finished, so list them
+        # again.
+        if any(file.is_shared for file in recipe.files):
             outdated = _list_files(recipe, root, provenances)
         try:
             pending = (file for file in outdated if run.verify or not file.is_complete(written))
@@ -128,7 +131,7 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
 
 
 def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], run: RunSettings) -> None:
-    """Remove the files that were written for some output names."""
+    """Remove the recipe's files for the videos with these output names."""
     index = _get_index_path(recipe, root)
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)
@@ -148,7 +151,8 @@ def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
             videos[output.name][output.feature] = output
-    # One decision for all videos, so that new files match the files of legacy outputs.
+    # A feature keeps its time axis if any video's output has that axis, so that all files get the same layout. Outputs
+    # of older releases do not record this, and always have a time axis.
     timed_features = frozenset(
         feature
         for outputs in videos.values()
@@ -259,7 +263,7 @@ class _VideoFile:
 
         Raises OutputError if another file is in the way, such as the benchmark's published file, unless `overwrite`.
         """
-        ours = self._written_paths(written)
+        previously_written = self._written_paths(written)
         self.remove(written, keep=len(self.paths))
         if not self.paths:
             return 0
@@ -271,7 +275,7 @@ class _VideoFile:
                     _dump(path.suffix, self.video, contents, file)
                 # A run that was killed may have written the same file without updating the index.
                 is_same = partial(filecmp.cmp, temporary, path, shallow=False)
-                if not overwrite and path not in ours:
+                if not overwrite and path not in previously_written:
                     WriteGuard().check_replaceable(path, "extract", is_same)
         written[self.name] = [self.input_digest, *map(_file_size, self.paths)]
         return len(self.paths)
@@ -279,7 +283,7 @@ class _VideoFile:
 
 @dataclass(frozen=True)
 class _SharedFile:
-    """An HDF5 file with all videos. Any change replaces it, because an interrupted update in place would corrupt it."""
+    """An HDF5 file with all videos. It is always rewritten in full, as an interrupted edit would corrupt it."""
 
     file: BenchmarkFile
     folder: Path
@@ -374,6 +378,7 @@ def _build_array(spec: BenchmarkArray, features: Mapping[str, Features], timed_f
     """Assemble one array of a file from a video's outputs, by feature."""
     parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
     array = np.concatenate([part[:, None] if part.ndim == 1 else part for part in parts], axis=-1)
+    # Integers keep their own dtype if the recipe's dtype cannot hold them exactly.
     if all(part.dtype.kind == "f" or np.can_cast(part.dtype, spec.dtype) for part in parts):
         array = array.astype(spec.dtype)
     if spec.omits_time_axis(timed_features):

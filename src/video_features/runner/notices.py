@@ -25,10 +25,11 @@ log = logging.getLogger(__name__)
 
 
 class RunNotices:
-    """Follows the decisions and the outcomes of a run.
+    """Watches the decisions and outcomes of a run, and warns about results that may surprise the user.
 
     Args:
-        has_benchmark: Whether the run writes the files of a benchmark, which prescribes how tails are treated.
+        has_benchmark: Whether the run writes a benchmark's files. Dropping the frames after the last full clip is then
+            intended, and causes no warning.
     """
 
     def __init__(self, request: Request, decider: UpdateDecider, *, has_benchmark: bool) -> None:
@@ -61,7 +62,7 @@ class RunNotices:
                 _warn_about_untracked_files(outcome.extractor_name)
 
     def finish(self, *, is_alone: bool) -> None:
-        """Log what is known only after the last video. Unless the run `is_alone`, other jobs may replace outputs."""
+        """Log the warnings that depend on the whole run. `is_alone` means that no other job shares the folder."""
         if not self._has_benchmark:
             self._tails.warn()
         if is_alone:
@@ -91,7 +92,7 @@ def _warn_about_untracked_files(name: str) -> None:
 
 
 def has_default_colors(request: Request, name: str) -> bool:
-    """Return whether an extractor's embeddings depend on colors that neither the user nor a benchmark has chosen."""
+    """Return whether an embedding model uses the default color conversion, which nobody has explicitly chosen."""
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
     return not is_given and not is_benchmark and request.get_feature(name) not in NON_EMBEDDING_FEATURES

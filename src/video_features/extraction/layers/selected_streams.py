@@ -68,7 +68,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
 
 
 class SelectionProbe(ModelProbe[TracedOutputs]):
-    """A probe that finds the tensors that `pool`, `layers` or `modules` select, and checks a model that returns them."""
+    """Finds the tensors that `pool`, `layers` or `modules` select, and probes a wrapped model that returns them."""
 
     def __init__(self, extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> None:
         super().__init__(extractor, stream, device)

@@ -34,7 +34,7 @@ class ModelStructure:
 
 
 class Tap(NamedTuple):
-    """A place to capture a tensor in a forward pass: a submodule's output or input, or a PyTorch function's argument."""
+    """Where to capture a tensor in a forward pass: a submodule's output or input, or a function's argument."""
 
     kind: Literal["output", "input", "function"]
     name: str  # the function's name, or the submodule's path in the stream's model
