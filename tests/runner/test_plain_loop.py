@@ -1,8 +1,10 @@
 """A run saves what the loop `compute(model, read(video))` would save, and one video's fault costs only that video."""
 
+import logging
 import random
 import runpy
 import shutil
+import sys
 import threading
 import weakref
 from pathlib import Path
@@ -231,12 +233,23 @@ class Stateful(VideoModel):
         return inputs[0] != threading.get_ident()
 
 
+TRACKS = []
+num_calls = 0
+log = logging.getLogger(__name__)
+helpers = sys.modules[__name__]
+
+
 def reset(model):
     model.tracker.boxes.clear()
 
 
 def add_to_total(model):
     model.total += 1
+
+
+def count_call(model):
+    global num_calls
+    num_calls += 1
 
 
 @pytest.mark.parametrize(
@@ -252,6 +265,12 @@ def add_to_total(model):
         (reset, lambda self: getattr(self, "tracker", None), False),
         (lambda self: self.detector.clear(), reset, False),
         (lambda self: self.total, add_to_total, False),
+        (lambda self: TRACKS.clear(), lambda self: len(TRACKS), False),
+        (lambda self: helpers.TRACKS.clear(), lambda self: len(TRACKS), False),
+        (lambda self: TRACKS, reset, False),
+        (lambda self: num_calls, count_call, False),
+        (lambda self: len(TRACKS), count_call, True),
+        (lambda self: log.debug(np.r_[num_calls]), lambda self: log.debug(np.r_[num_calls]), True),
     ],
 )
 def test_methods_overlap_unless_they_share_state(in_read, in_compute, overlaps):

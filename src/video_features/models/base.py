@@ -354,7 +354,8 @@ class VideoModel(ModelFamily):
         """Return the `inputs` of `compute`.
 
         In a run, another thread computes the previous video meanwhile, unless both methods use the same mutable
-        attribute. The video is closed afterwards, unless the result contains a generator or the video itself.
+        attribute or global variable. The video is closed afterwards, unless the result contains a generator or the
+        video itself.
         """
 
     @abstractmethod

@@ -5,6 +5,7 @@
     self.size                   self.size                  yes, for a constant such as a number or a string
     self.tracker.reset()        self.tracker.update(…)     no
     self.tracker.reset()        model.update(…)            no, if `load_model` has returned the tracker
+    TRACKER.reset()             TRACKER.update(…)          no: a global variable counts like an attribute
     return self.buffer          inputs.mean()              no
 
 The attributes are taken from the bytecode, so that a branch counts before any video has taken it. They are compared by
@@ -16,6 +17,7 @@ from __future__ import annotations
 import dis
 import gc
 import inspect
+import logging
 import sys
 import sysconfig
 from collections.abc import Iterable
@@ -23,7 +25,7 @@ from enum import Enum
 from functools import cached_property, partial, partialmethod
 from numbers import Number
 from pathlib import PurePath
-from types import CodeType, FunctionType, MethodType, ModuleType, NoneType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType, NoneType
 from typing import Any
 
 import numpy as np
@@ -34,6 +36,7 @@ from ...settings import FeatureSettings
 ENTRY_POINTS = {"load_model", "read", "compute"}
 DYNAMIC_LOOKUPS = {"getattr", "setattr", "vars", "__dict__"}  # code with these names may use any attribute
 CONSTANT_TYPES = (NoneType, Number, str, bytes, range, slice, PurePath, Enum, np.dtype, FeatureSettings)
+STATELESS_GLOBAL_TYPES = (FunctionType, BuiltinFunctionType, np.ufunc, logging.Logger)
 METHOD_WRAPPERS = (MethodType, staticmethod, classmethod, property, cached_property, partial, partialmethod)
 # The limits of `list_parts`, which runs for each video. An attribute may take two levels: the `__dict__` and the value.
 MAX_DEPTH = 6
@@ -48,7 +51,7 @@ class SharedState:
         model: The result of `load_model`.
 
     Attributes:
-        names: The attributes through which one method may affect the other.
+        names: The attributes and global variables through which one method may affect the other.
     """
 
     def __init__(self, owner: object, model: object) -> None:
@@ -70,7 +73,7 @@ class _AttributeUse:
     """The names that a method uses, including the names in the user's methods and functions that it refers to.
 
     Attributes:
-        assigned: The attributes among `names` that are assigned or deleted.
+        assigned: The attributes and global variables among `names` that are assigned or deleted.
     """
 
     def __init__(self, owner: object, method: str) -> None:
@@ -80,15 +83,20 @@ class _AttributeUse:
         self._classes = [cls for cls in type(owner).__mro__[:-1] if cls.__module__.partition(".")[0] != PACKAGE]
         self._ignored = ENTRY_POINTS - {method}  # `file.read()` in `compute` is no call of the model's `read`
         self._visited: set[FunctionType] = set()
+        self._globals: list[tuple[dict[str, Any], str]] = []  # the namespace and the name of each global variable
         self._add_name(method)
 
     def get_mutable_values(self) -> dict[str, object]:
-        """Return the current values of the used attributes, except for constants and methods."""
+        """Return the current values of the used attributes and global variables, except constants and functions."""
         values = {}
         for name in self.names:
             definitions = self._list_definitions(name)
             if definitions and _is_mutable(definitions[0]):
                 values[name] = definitions[0]
+        for namespace, name in self._globals:
+            value = namespace.get(name)
+            if not isinstance(value, STATELESS_GLOBAL_TYPES) and _is_mutable(value):
+                values[f"{namespace.get('__name__')}.{name}"] = value
         return values
 
     def _list_definitions(self, name: str) -> list[object]:
@@ -117,21 +125,22 @@ class _AttributeUse:
         self._visited.add(function)
         for captured in _list_direct_parts(function):
             self._add_callable(captured)
-        if self._is_users_code(function):
+        if self._is_users_code(function.__globals__, function.__code__.co_filename):
             self._add_code(function.__code__, function.__globals__)
 
-    def _is_users_code(self, function: FunctionType) -> bool:
-        package = function.__globals__.get("__name__", "").partition(".")[0]
+    def _is_users_code(self, namespace: dict[str, Any], file: str) -> bool:
+        package = namespace.get("__name__", "").partition(".")[0]
         if any(cls.__module__.partition(".")[0] == package for cls in self._classes):
             return True
-        file = function.__code__.co_filename
         is_library = "-packages" in file or file.startswith((sysconfig.get_path("stdlib"), "<frozen"))
         return package != PACKAGE and not is_library
 
     def _add_code(self, code: CodeType, global_values: dict[str, Any]) -> None:
         for instruction in dis.get_instructions(code):
-            if instruction.opname in ("STORE_ATTR", "DELETE_ATTR"):
+            if instruction.opname in ("STORE_ATTR", "DELETE_ATTR", "STORE_GLOBAL"):
                 self.assigned.add(instruction.argval)
+            elif instruction.opname == "LOAD_GLOBAL":
+                self._globals.append((global_values, instruction.argval))
         for name in code.co_names:
             self._add_name(name)
             self._add_global(global_values.get(name), code)
@@ -144,10 +153,14 @@ class _AttributeUse:
                 self._add_code(constant, global_values)
 
     def _add_global(self, value: object, caller: CodeType) -> None:
-        """Follow `reset(self)` and `helpers.reset(self)`."""
+        """Follow `reset(self)`, `helpers.reset(self)` and `helpers.TRACKER`."""
         if isinstance(value, ModuleType):
+            namespace = vars(value)
             for name in caller.co_names:
-                self._add_callable(vars(value).get(name))
+                self._add_callable(namespace.get(name))
+            file = namespace.get("__file__")
+            if file and self._is_users_code(namespace, file):
+                self._globals += [(namespace, name) for name in caller.co_names]
         else:
             self._add_callable(value)
 
