@@ -59,6 +59,9 @@ def test_refusal_names_the_cause(result, message):
         (UNIX_TIME, "float32", True),
         (UNIX_TIME + np.arange(5000), "float32", True),
         (timed(track=[[UNIX_TIME + k, k] for k in range(9)]), "float32", True),
+        (np.r_[np.full(20_000, np.nan), UNIX_TIME + np.arange(9)], "float32", True),
+        (UNIX_TIME + np.arange(200_000) * 10, "float32", True),
+        (np.r_[1 + np.arange(20_000) * 1e-9, 2, 3], "float16", False),
         (48.137154 + np.arange(9) * 1e-5, "float16", True),
         (1e-9 * RANDOM, "float16", True),
         (1000 + RANDOM, "int8", True),
@@ -86,6 +89,14 @@ def recipe(tmp_path):
 def test_recipe_saves_the_returned_shape(result, shape, recipe, tmp_path):
     extract_results([result], tmp_path, recipe=recipe)
     assert np.load(tmp_path / "latents/v0.npy").shape == torch.load(tmp_path / "latents/v0.pt").shape == shape
+
+
+@pytest.mark.parametrize(("result", "expected"), [([[1, 2], [3, 4]], [[[1, 2], [3, 4]]]), (0.5, [[0.5]])])
+def test_recipe_with_one_row_keeps_the_time_axis(result, expected, tmp_path):
+    recipe = tmp_path / "latents.yaml"
+    recipe.write_text('feature: mine\nfiles: [{path: "{video}.npy", array: {of: mine, rows: 1}}]')
+    extract_results([result], tmp_path, recipe=str(recipe))
+    assert np.load(tmp_path / "latents/v0.npy").tolist() == expected
 
 
 def test_recipe_keeps_the_time_axis_beside_legacy_outputs(recipe, tmp_path):

@@ -182,11 +182,13 @@ def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
     """Return whether the rounding errors of the stored values are large compared with how much the values differ."""
     shape = array.squeeze().shape
     width = shape[-1] if len(shape) > 1 else 1
-    count = min(array.size, width * max(2, ROUNDING_SAMPLE_SIZE // width))
-    exact = array.reshape(-1)[:count].astype(np.float64)
-    rounded = stored.reshape(-1)[:count].astype(np.float64)
+    rows = array.reshape(-1, width)
+    sampled = _sample_measured_rows(rows)
+    exact = rows[sampled].astype(np.float64)
+    rounded = stored.reshape(-1, width)[sampled].astype(np.float64)
     if scales is not None:
-        rounded *= scales[np.arange(count) // array[0].size]
+        rows_per_step = len(rows) // len(scales)
+        rounded *= scales[sampled // rows_per_step, None]
     measured = exact[~np.isnan(exact)]
     if not measured.size:
         return False
@@ -197,10 +199,18 @@ def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
     if scales is not None:  # int8 is expected to round the small columns of an embedding coarsely
         return False
     # A clock or a counter has a wide range, or is one column among others. It loses whole units, and its increments.
-    column_errors = errors.reshape(-1, width).max(axis=0)
-    increments = np.nan_to_num(np.abs(np.diff(exact.reshape(-1, width), axis=0)))
-    mean_increments = increments.sum(axis=0) / max(1, len(increments))
+    column_errors = errors.max(axis=0)
+    next_rows = rows[np.minimum(sampled + 1, len(rows) - 1)]
+    increments = np.nan_to_num(np.abs(next_rows - exact))
+    mean_increments = increments.sum(axis=0) / max(1, len(sampled) - 1)  # the last row has no increment
     return bool(((column_errors > 1) & (column_errors > mean_increments)).any())
+
+
+def _sample_measured_rows(rows: Array) -> Array:
+    """Return the indices of evenly spaced rows, from the start to the end of the array. Rows of NaN are left out."""
+    measured = np.flatnonzero(~np.isnan(rows).all(axis=1))
+    max_rows = max(2, ROUNDING_SAMPLE_SIZE // rows.shape[1])
+    return measured[np.linspace(0, len(measured) - 1, min(len(measured), max_rows), dtype=int)]
 
 
 def _to_texts(value: object) -> list[str]:
