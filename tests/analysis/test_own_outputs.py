@@ -37,6 +37,8 @@ def test_search_prefers_the_embedding_and_takes_a_key(folder, caplog):
     assert caplog.text.count("using embedding out of") == 2
     with pytest.raises(vf.SettingsError, match="person"):
         search_scores(folder, key="persons")
+    with pytest.raises(vf.SettingsError, match="zero or NaN"):
+        vf.search(folder, like="v2")
 
 
 def test_search_averages_arrays_of_different_lengths(tmp_path):
@@ -58,6 +60,7 @@ def test_compare_skips_nan(folder, tmp_path, caplog):
     with np.load(tmp_path / "summary.npz") as summary:
         np.testing.assert_allclose(summary["count"] @ summary["mean"], [2.6, 0.8], rtol=1e-6)
     assert "skipped 2 time steps with NaN in embedding, in 2 videos" in caplog.text
+    assert "declares no weights" in caplog.text and "no metadata" not in caplog.text
 
 
 def test_duplicates_keeps_a_video_that_was_not_measured(folder, caplog):

@@ -1,5 +1,6 @@
 """Videos with different types, or without time steps, form one table that other tools can read."""
 
+import fsspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -49,6 +50,15 @@ def test_types_are_promoted_without_rounding(numbers, num_runs, column_type, for
     extract_in_runs(numbers, tmp_path, num_runs, format=format)
     column = read_table(tmp_path, format)["values"]
     assert (column.to_pylist(), column.type) == (numbers, pa.type_for_alias(column_type))
+
+
+def test_types_are_promoted_in_object_storage(tmp_path):
+    url = f"memory://{tmp_path.name}"
+    extract_in_runs([True, 300, 0.5], url, 3, format="parquet")
+    memory = fsspec.filesystem("memory")
+    tables = [pq.read_table(pa.BufferReader(memory.cat(file))) for file in memory.glob(f"{url}/**/*.parquet")]
+    memory.rm(url, recursive=True)
+    assert pa.concat_tables(tables).sort_by("video")["values"].to_pylist() == [1, 300, 0.5]
 
 
 @pytest.mark.parametrize("format", SUFFIXES)

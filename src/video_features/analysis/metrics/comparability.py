@@ -78,7 +78,9 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
     shapes = feature_set.videos[0].metadata.shapes
     if missing := feature_set.count_missing():
         yield f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`"
-    if not has_metadata:
+    if not has_metadata and feature_set.videos[0].metadata.is_from_own_model:
+        yield "the model declares no weights, so its code and settings were not compared between the sets"
+    elif not has_metadata:
         yield "the outputs have no metadata, so weights and settings were not checked"
     if len(shapes[key]) > 2:
         yield f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last"

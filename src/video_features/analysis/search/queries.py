@@ -314,6 +314,8 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
             sums.append(weights[chunk] @ l2_normalize(to_vectors(features, key, steps[chunk])))
     total = np.sum(sums, axis=0)
     if not total.any():
+        if start == 0 and end == math.inf:
+            raise SettingsError("there are no embeddings, or all of them are zero or NaN")
         where = f"at {start:.2f} s" if end - start < 0.01 else f"from {start:.2f} s to {end:.2f} s"
         raise SettingsError(f"there are no embeddings {where}")
     return l2_normalize(total)
