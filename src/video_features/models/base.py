@@ -11,7 +11,8 @@ A model family is a subclass with a name, a dimension, a transform, weights and 
         def build_model(self, checkpoint): ...
 
 A `VideoModel` chooses its own frames and outputs.
-For anything else, a family extends `get_stream_fields`, or overrides `get_streams` for several outputs (see `i3d/`).
+A family that needs more control extends `get_stream_fields`. A family with several outputs overrides `get_streams`, as
+`i3d/` does for RGB and flow.
 """
 
 from __future__ import annotations
@@ -68,9 +69,10 @@ def _required() -> Any:
 
 
 class _DefaultStructure:
-    """The default of `structure`. The name lacks the prefix `vf_`, so a plug-in may use it for something else.
+    """A descriptor that supplies the default of `ModelFamily.structure` without hiding a plug-in's own attribute.
 
-    The plug-in's attribute therefore takes precedence, even if it comes from a mixin that is listed after our class.
+    A plug-in may already use the name `structure` for something else. The plug-in's value takes precedence, even if it
+    comes from a mixin that follows `ModelFamily` in the list of base classes.
     """
 
     def __get__(self, instance: Any, owner: Any) -> object:
@@ -82,25 +84,30 @@ class ModelFamily(ABC):
 
     Attributes:
         name: The feature's name, as in `video-features extract NAME`. An entry point must have the same name.
-        dimension: The size of an embedding, or its shape if it is not a vector. By default it is inferred, for which
-            even a dry run needs the weights.
+        dimension: The size of an embedding, or its shape if it is not a vector. By default, the shape is found by
+            running the model, so even a dry run needs the weights.
         transform: Converts a frame or a window of audio to the model's input. An `ImageTransform` can run on the GPU.
             A function or method of NumPy arrays works too; it is called from several threads at once.
         weights: The published checkpoint. A mapping from model names to checkpoints adds the setting `model_name`,
             whose default is the first name.
-        selects_model: False if users do not choose among `weights`, because the family has one model or uses all.
+        selects_model: Whether users choose one of the checkpoints in `weights`. False if the family has only one model,
+            or uses all of its checkpoints together.
         accepts_unlisted_models: Whether `published_weights` also takes names that `list_models` does not return.
         returns_logits: Whether the module of `build_model` itself returns a pair: embeddings, and logits or None.
-        structure: Corrects what `pool` and `modules` infer from a forward pass, such as the last feature map.
+        structure: Facts about the model's layers, such as which submodule outputs the last feature map. Without them,
+            the settings `pool` and `modules` infer these facts from a forward pass.
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
-        tolerates_bf16: Whether bf16 and fp32 embeddings have a cosine similarity of 0.999, so that `fast` may use bf16.
-        fast_settings: Other values that `fast` gives to settings, because they leave the results practically the same.
+        tolerates_bf16: Whether the `fast` setting may switch to bf16. This requires a cosine similarity of at least
+            0.999 between the bf16 and fp32 embeddings.
+        fast_settings: The setting values that `fast=True` applies. They must leave the results practically the same.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
-        model_name: The chosen model; without a choice, `name` or the first of `weights`.
-        predicts: Whether class predictions are requested. A subclass's `__init__` passes `predict` on.
+        model_name: The name of the selected model. If the family has no setting that selects a model, this is the
+            family's `name`, or the first key of `weights`.
+        predicts: Whether class predictions are requested. A subclass's `__init__` passes the argument `predict` to
+            `super().__init__`.
     """
 
     name: ClassVar[str]
@@ -118,7 +125,8 @@ class ModelFamily(ABC):
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
     predicts: bool = False
-    vf_uses_columns: ClassVar[bool] = False  # whether the model may read the other cells of a video's row in a table
+    # Whether the model may read a video's other columns, when the videos are listed in a table such as a CSV file.
+    vf_uses_columns: ClassVar[bool] = False
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -128,13 +136,14 @@ class ModelFamily(ABC):
         base = cls.Settings
         if "__dataclass_fields__" not in vars(base):  # a nested class without the decorator would lose its settings
             dataclass(frozen=True, kw_only=True)(base)
-        # The settings must belong to the subclass's module, whose code is part of the cache key of converted models.
+        # Assign the settings class to the subclass's module. The cache of converted models hashes the code of the
+        # settings' module, so that editing a family invalidates its conversions.
         namespace: dict[str, Any] = {"__module__": cls.__module__, "__qualname__": f"{cls.__qualname__}.Settings"}
         weights = vars(cls).get("weights")
         if isinstance(weights, Mapping) and cls.selects_model and get_model_name(base) is None:
             namespace["__annotations__"] = {"model_name": str}
             namespace["model_name"] = setting(next(iter(weights)), f"Model: {', '.join(weights)}.", metavar="NAME")
-        elif base.__module__ == cls.__module__:
+        elif base.__module__ == cls.__module__:  # the family's module already defines suitable settings
             return
         cls.Settings = dataclass(frozen=True, kw_only=True)(type("Settings", (base,), namespace))
 
@@ -148,7 +157,8 @@ class ModelFamily(ABC):
     def build_model(self, checkpoint: Path) -> nn.Module:
         """Build the model and load its weights.
 
-        Import PyTorch inside this method: in a package, it is not called when a converted model is cached.
+        Import PyTorch inside this method. A family in an installed package can then run from its cached, converted
+        model without importing PyTorch at all.
 
         Args:
             checkpoint: The downloaded and verified file, or the user's own `weights`.
@@ -192,12 +202,12 @@ class ModelFamily(ABC):
         adapt_legacy_constructor(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
-        if model.tolerates_bf16:  # applied on loading, since it depends on the device
+        if model.tolerates_bf16:  # bf16 depends on the device, so it is applied later, when the model is loaded
             faster |= select_replaceable(settings, {"precision": "bf16"})
         return model.create_extractor().changed(fast_choices=FastChoices(faster, model.tolerates_bf16))
 
     def create_extractor(self) -> Extractor:
-        """Return the extractor of `get_streams`."""
+        """Create the extractor that runs the streams returned by `get_streams`."""
         return Extractor(
             feature=self.name,
             settings=self.settings,
@@ -229,7 +239,7 @@ class ModelFamily(ABC):
         }
 
     def select_checkpoint(self) -> Weights:
-        """Return the user's `weights`, or else the published ones."""
+        """Return the checkpoint in the user's `weights` setting, or else the model's published checkpoint."""
         return select_weights(self.settings.weights, self.published_weights(self.model_name))
 
     def get_audio_window(self) -> AudioWindow | None:
@@ -291,7 +301,8 @@ class ClipModel(ModelFamily):
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
-        # The resolved sizes are recorded with the outputs, so that giving the default explicitly changes nothing.
+        # Fill in the default sizes, because the settings are saved with the outputs. A run that spells out the defaults
+        # then matches the outputs of a run that omitted them.
         sizes = {name: getattr(settings, name) or self.clip_length for name in ("stack_size", "step_size")}
         self.settings = replace(settings, **sizes)
 
@@ -326,10 +337,11 @@ class AudioModel(ModelFamily):
 class VideoModel(ModelFamily):
     """A model whose own code chooses the frames of each video, and the outputs.
 
-    It needs a `name`, `read` and `compute`. If it has `weights`, its outputs are tied to that checkpoint.
+    A subclass must define `name`, `read` and `compute`. If it also defines `weights`, the metadata of its outputs
+    records which checkpoint was used.
 
     Attributes:
-        checkpoint: With `weights`, the downloaded and verified file or the folder, for `load_model`.
+        checkpoint: The local file or folder of `weights`, downloaded and verified, for use in `load_model`.
     """
 
     Settings: ClassVar[type[Any]] = VideoModelSettings
@@ -338,11 +350,13 @@ class VideoModel(ModelFamily):
     checkpoint: Path
 
     def __setattr__(self, name: str, value: Any) -> None:
-        wait_for_previous_compute()  # or `self.fps = video.fps` in `read` would reach the previous video's `compute`
+        # `read` may run while another thread computes the previous video. Without this wait, an assignment in `read`,
+        # such as `self.fps = video.fps`, would change a value that the previous video's `compute` still uses.
+        wait_for_previous_compute()
         super().__setattr__(name, value)
 
     def load_model(self, device: str) -> Any:
-        """Return the `model` of `compute`. It is called once in each worker.
+        """Load the object that `compute` receives as `model`. This method is called once in each worker.
 
         Args:
             device: The worker's device, such as "cpu" or "cuda:1".
@@ -351,7 +365,7 @@ class VideoModel(ModelFamily):
 
     @abstractmethod
     def read(self, video: VideoReader) -> Any:
-        """Return the `inputs` of `compute`.
+        """Read from one video the data that `compute` receives as `inputs`.
 
         In a run, another thread computes the previous video meanwhile, unless both methods use the same mutable
         attribute or global variable. The video is closed afterwards, unless the result contains a generator or the
