@@ -183,6 +183,7 @@ class Extractor:
         chosen = _list_chosen_settings(self.requested_settings or self.settings)
         if self.predicts:
             chosen.append("show_pred=True")
+        # Drop the longest settings until the rest fit.
         while len(", ".join(chosen)) > MAX_SETTINGS_CHARACTERS:
             chosen.remove(max(chosen, key=len))
             if "…" not in chosen:
@@ -492,7 +493,7 @@ class Extractor:
             return Segmentation(shots.segments, create_sampler, reduction)
         bounds = source.segment or Segment()
         texts = None
-        if shots is not None and shots.texts is not None:
+        if shots is not None and shots.texts is not None:  # a transcript, which is split into sentences
             texts = _find_sentence_segments(shots, bounds)
             segments: Sequence[Segment | None] = list(texts)
         elif shots is not None:

@@ -82,6 +82,7 @@ def convert(
     # Some names, such as "parquet", are both a feature format and a segment format. They mean the feature format unless
     # `per` is given.
     is_export = per is not None or (format in SEGMENT_FORMATS and f"save_{format}" not in list_format_names())
+    # Converted features could overwrite a source that lies inside the target. Exported segments may go there.
     if _is_inside(target, source) or (_is_inside(source, target) and not is_export):
         raise SettingsError(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"

@@ -161,7 +161,10 @@ class ProgressObserver(Observer):
         if self._total is not None:
             extracted = self._position - self._num_skipped
             remaining = self._total - self._position
-            eta = tqdm.format_interval(working_seconds / extracted * remaining) if has_estimate and extracted else "?"
+            eta = "?"
+            if has_estimate and extracted:
+                seconds_per_video = working_seconds / extracted
+                eta = tqdm.format_interval(seconds_per_video * remaining)
             timing += f"<{eta}"
         if has_estimate:
             speed = format_realtime_factor(self._video_seconds, working_seconds)  # "×3.9 real time"

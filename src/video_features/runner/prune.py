@@ -32,7 +32,8 @@ log = logging.getLogger(__name__)
 def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> None:
     """Raise SettingsError unless the inputs include a local folder, and all of them exist."""
     for path in given_paths:
-        if not URL_PREFIX.match(path) and not any(sign in path for sign in "*?") and not Path(path).exists():
+        is_glob = "*" in path or "?" in path
+        if not URL_PREFIX.match(path) and not is_glob and not Path(path).exists():
             raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
     if not folders or not all(isinstance(folder, Path) for folder in folders):
         raise SettingsError(Message("{prune} needs local folders of videos as its inputs, such as videos/"))
@@ -105,7 +106,8 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         # Another process may have removed or replaced the output since the folder was listed.
         if current is None or current.to_metadata().source != output.stored_metadata.source:
             return
-        for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):
+        data_files = folder.files & list_possible_files(output.entry)
+        for names in (data_files, [output.sidecar_name]):
             paths = [path for path in map(folder.path, names) if not is_foreign_bundle(storage, path)]
             storage.remove(paths)
             # Where it is cheap to do so, confirm that the files are gone.

@@ -118,6 +118,7 @@ class Scheduler:
             while True:
                 if has_more:
                     has_more = yield from self._start_new_tasks(remaining)
+                # No new task can start if the list has ended, or if too many copies wait for their originals.
                 can_only_wait = not has_more or self._copies.num_waiting >= MAX_DEFERRED
                 yield from self._start_waiting_tasks(may_poll=can_only_wait)
                 if self._can_start_task(has_more=has_more):
@@ -244,7 +245,9 @@ class Scheduler:
                 return
             decision = claimed
             outcomes = self._log.audit(decision.task, self._updater.carry_out(decision))
-            outcomes |= self._log.find_new_failures(task, decision.actions.keys() - outcomes.keys())
+            # Do not extract a feature for which another job has just found the video to be broken.
+            names_to_extract = decision.actions.keys() - outcomes.keys()
+            outcomes |= self._log.find_new_failures(task, names_to_extract)
         elif decision is not first or decision.writes:  # the name has changed, or the folder is read-only
             outcomes = self._log.audit(task, self._decider.to_outcomes(decision))
         self._log_decision(decision)

@@ -185,7 +185,8 @@ class ModelHost:
             size = self._choose_default_batch_size(stream)
             reason = f"the default for its inputs on {self.runner.device}"
         else:
-            size = min(requested, self.runner.runtime.max_rows or requested)
+            runtime_limit = self.runner.runtime.max_rows
+            size = min(requested, runtime_limit) if runtime_limit else requested
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
         if item is None:
             return size

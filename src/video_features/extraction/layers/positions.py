@@ -337,7 +337,8 @@ class PositionTracker(TorchDispatchMode):
         If the layer keeps the shape of an earlier layer's output, it keeps the labels too. Otherwise the output gets a
         new grid of labels. Positions are lost if the batch holds local windows of a frame, or several sequences.
         """
-        if before.min() >= self._first_layer_label:
+        follows_another_layer = before.min() >= self._first_layer_label
+        if follows_another_layer:
             num_patches = int((before < CLASS_TOKEN).sum())
             if before.shape == shape and num_patches and len(self._list_positions(before)) == num_patches:
                 return before

@@ -308,7 +308,8 @@ class FeaturePipeline(Pipeline):
         probe = stream.vf_model_slot.probe
         if probe is None:
             return
-        if not self._spans[key] and not self._num_taken:
+        is_first_embedding = not self._spans[key] and not self._num_taken
+        if is_first_embedding:
             if probe.find_result(self._item_shapes[key]) is not None:
                 stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
             self._create_buffers(stream)

@@ -84,6 +84,7 @@ def resize_region(
         for axis in (0, 1)
     )
     images = images[..., vertical.needed, horizontal.needed]
+    # Floats are interpolated directly. Fixed-point filters use matrix products for arrays, and sums for tensors.
     is_float = not interpolation or backend == "pytorch-float"
     if is_float:
         images = vertical.interpolate(images, axis=-2)
@@ -165,7 +166,8 @@ def _compute_pytorch_float_taps(source: int, size: int, mode: str) -> Taps:
         indices, weights = _compute_antialiased_taps(source, size, mode.removesuffix("-antialias"))
     elif mode == "bicubic":
         positions = ((outputs + 0.5) * step - 0.5).astype(np.float32)
-        indices = np.floor(positions).astype(np.int64) + np.arange(-1, 3)[:, None]
+        neighbor_offsets = np.arange(-1, 3)[:, None]  # two source pixels on each side
+        indices = np.floor(positions).astype(np.int64) + neighbor_offsets
         weights = _sharp_cubic(np.abs(indices - positions))
     elif mode == "area":  # the mean of all pixels that an output pixel touches
         first, last = outputs * source // size, ((outputs + 1) * source - 1) // size

@@ -40,7 +40,8 @@ class BatchCheck:
         """Return the outputs for the inputs. `size` is the full batch size, for runtimes that pad."""
         if self._has_mismatch:
             return run_one_by_one(runner, inputs)
-        if len(inputs) < 2 * self._compared_size:
+        is_size_checked = len(inputs) < 2 * self._compared_size
+        if is_size_checked:
             outputs = runner(inputs, size)
             # Outputs are missing if the model splits its batch into chunks and a hooked submodule saw only one chunk.
             if len(inputs) == 1 or len(outputs[0]) == len(inputs):
@@ -50,7 +51,8 @@ class BatchCheck:
             if confirmed is not None:
                 self._compared_size = len(inputs)
                 return confirmed
-        outputs = run_one_by_one(runner, inputs)  # raises if an input is at fault, and not the batch
+        # The batch has failed or given other results. If a single input fails too, its error propagates from here.
+        outputs = run_one_by_one(runner, inputs)
         self._has_mismatch = True
         self._on_mismatch()
         return outputs

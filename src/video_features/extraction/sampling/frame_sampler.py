@@ -172,7 +172,8 @@ class FrameSampler(VisualSampler):
         # Copy the grid for this frame, because the code below may move the origin for later frames.
         grid = ConstantRate(rate.fps, rate.origin)
         # With extraction_total, no tick may be lost in a timestamp gap, so shift the later ticks past the gap.
-        if rate.origin < end < sample.end_seconds and self._total is not None:
+        is_followed_by_gap = rate.origin < end < sample.end_seconds
+        if is_followed_by_gap and self._total is not None:
             rate.origin += sample.end_seconds - end
             del self._ticks  # recomputed from the new origin
         if position == RangePosition.BEFORE:
@@ -227,9 +228,10 @@ class FrameSampler(VisualSampler):
         count = track.frame_count() if self._has_own_grid else None
         start, end = track.start_seconds, get_track_end(track, count)
         coverage = self.segment.coverage(start, end)
-        if self._first_frame_seconds is not None:
+        if self._first_frame_seconds is not None:  # sampling=first
             start = self._first_frame_seconds
         elif count is not None:
+            # The segment is sampled as a separate file: count from its first frame, up to the last tick before the end.
             inside = self._find_declared_frames(count)
             start += inside.start / track.fps if inside else 0
             end = rate.tick_time(rate.first_tick_from(end))

@@ -194,8 +194,10 @@ class KeyframeSelector:
         if previous is None or (frame.is_keyframe and frame.seconds - previous.seconds >= self._min_gap):
             yield from self._fill_gap()
             yield from self._select(frame)
-        while (added := self._update_candidates(frame)) is not None:
-            yield from self._select(added)
+        filler = self._update_candidates(frame)
+        while filler is not None:
+            yield from self._select(filler)
+            filler = self._update_candidates(frame)
 
     def finish(self) -> Iterator[Frame]:
         """Yield the remaining frames, and reset the selector, so that the next pushed frame is always selected."""

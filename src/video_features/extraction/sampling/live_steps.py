@@ -105,7 +105,8 @@ class LiveStepSampler(VisualSampler):
         self._step += 1
         for steps in self._readers:
             steps.append(range(self.num_selected, self.num_selected + len(indices)))
-        offsets = self.step_grid.clamp_frames(indices) - (self._timeline.count - len(self._held))
+        first_held = self._timeline.count - len(self._held)
+        offsets = self.step_grid.clamp_frames(indices) - first_held
         assert offsets[0] >= 0, "a needed frame was released"
         return [self._held[offset] for offset in offsets]
 

@@ -200,9 +200,9 @@ class StreamChain:
     ) -> None:
         self._stream = stream
         consumer = consumers[0] if consumers else None
-        self._upstream = (
-            None if stream.over is None else StreamChain(stream.over, sampler, inference, [stream, *consumers])
-        )
+        self._upstream: StreamChain | None = None
+        if stream.over is not None:
+            self._upstream = StreamChain(stream.over, sampler, inference, [stream, *consumers])
         window = stream.window
         if stream.over is not None:  # the items between windows are skipped upstream
             window = replace(window, step=min(window.step, window.size))
@@ -243,7 +243,8 @@ class StreamChain:
         raise_if_stopped()
         # A model with a margin needs context before the first item, so that item is repeated.
         if self._margin and items:
-            before = [] if self._last else [items[0]] * self._margin
+            is_first_push = not self._last
+            before = [items[0]] * self._margin if is_first_push else []
             self._last = [items[-1]]
             items = [*before, *items]
         if self._upstream is not None:

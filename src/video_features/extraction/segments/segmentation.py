@@ -264,7 +264,8 @@ class _ActiveSegment:
         if self.segment.ends_by(sample.end_seconds):
             self._ended_types.add(type(sample))
         audio_overdue = isinstance(sample, Frame) and self.segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
-        return len(self._ended_types) < len(self.processor.sampler.tracks) and not audio_overdue
+        has_unfinished_track = len(self._ended_types) < len(self.processor.sampler.tracks)
+        return has_unfinished_track and not audio_overdue
 
     def end(self) -> None:
         self.has_ended = True

@@ -79,7 +79,10 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
         return None
     stored = min(shape[0] for shape in metadata["shapes"].values())
     expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
-    return f"{stored} embeddings instead of {expected}" if stored < MIN_STEP_RATIO * expected - 1 else None
+    min_plausible = MIN_STEP_RATIO * expected - 1  # allows one more missing embedding, for rounding
+    if stored < min_plausible:
+        return f"{stored} embeddings instead of {expected}"
+    return None
 
 
 def _has_inaccurate_wav_header(source: MediaSource, track: Any) -> bool:

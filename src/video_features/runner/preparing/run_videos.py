@@ -86,11 +86,11 @@ class RunVideos:
         order, nothing is yielded until the last video has finished.
         """
         videos = self.videos
-        if (
-            self._run.in_processes
-            or not isinstance(videos, list)
-            or sort_by_archive(videos, lambda video: video.path) is videos
-        ):
+        if self._run.in_processes or not isinstance(videos, list):
+            yield from outcomes
+            return
+        reading_order = sort_by_archive(videos, lambda video: video.path)
+        if reading_order is videos:  # nothing had to be reordered
             yield from outcomes
             return
         finished = list(outcomes)

@@ -149,6 +149,7 @@ class KnownVideos:
         names = [output.name for source in sources for output in source.outputs]
         if task.name in names:
             return None
+        # Match the task's name with optional parent folders, file suffix and hash, as `OutputNames` adds them.
         suffix = re.escape(posixpath.splitext(task.video.shown)[1])
         qualified = re.compile(rf"(.*/)?{re.escape(task.name)}({suffix})?(-[0-9a-f]{{{DIGEST_DIGITS}}})?")
         return next(filter(qualified.fullmatch, names), None)
@@ -249,6 +250,7 @@ class KnownVideos:
         videos = sorted(listing.list_videos(listing.lookup.find_sample(key[1])), key=lambda video: video.path)
         sources = [source for video in videos for source in video.sources if source.metadata.sha256]
         sources = [source for source in sources if _get_sample_key(source.metadata, source.metadata.segment) == key]
+        # Each rename adds a known path, so the file with the most paths is the latest.
         sources.sort(key=lambda source: -len(source.metadata.known_paths))
         return sources[::-1]
 

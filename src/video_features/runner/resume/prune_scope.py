@@ -135,7 +135,8 @@ class PruneScope:
         folder = next((parent for parent in path.parents if os.path.lexists(parent)), root)
         num_videos = self._videos_by_folder[folder]
         is_large = num_videos >= MIN_VIDEOS_ON_A_DISK or num_videos > self._videos_by_folder[root] / 2
-        if not (is_large or folder == root) or not _is_empty(folder):
+        may_be_mount_point = is_large or folder == root
+        if not may_be_mount_point or not _is_empty(folder):
             return False
         if folder not in self._unmounted:
             self._unmounted.add(folder)

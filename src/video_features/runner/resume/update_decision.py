@@ -397,7 +397,8 @@ class _WantedOutput:
 
     def decide(self) -> Action:
         """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
-        if getattr(type(self.sink), "find", Sink.find) is Sink.find:
+        implements_find = getattr(type(self.sink), "find", Sink.find) is not Sink.find
+        if not implements_find:
             return self._ask_legacy_sink()
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
@@ -577,9 +578,8 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
                 continue
             if not is_deleted:
                 copies.add(video.path)
-            _add_replaceable_outputs(
-                removal, [_list_own_outputs(sources_by_path[path], source.metadata) for path in copies]
-            )
+            outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copies]
+            _add_replaceable_outputs(removal, outputs_by_copy)
             if removal.outputs:
                 removals.append(removal)
     return removals

@@ -104,7 +104,8 @@ class TaskClaims:
                 continue
             # Claims are made on output names, so give the archive a placeholder name.
             name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
-            self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(Task(Video(name), 0, name)))
+            placeholder_task = Task(Video(name), 0, name)
+            self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(placeholder_task))
             if self._archive_claim is None:
                 self.shares_folder = True
                 self.busy_archives.append(group)

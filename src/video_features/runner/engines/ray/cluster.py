@@ -113,7 +113,8 @@ def get_worker_resources(run: RunSettings, nodes: Sequence[Mapping[str, Any]]) -
         return run.cpus_per_worker, gpus
     if gpus and gpu_nodes:  # a node's CPUs are shared among its GPUs
         cpus = min(node.get("CPU", 0) * gpus / node["GPU"] for node in gpu_nodes)
-        return max(1.0, cpus // 1), gpus
+        whole_cpus = cpus // 1
+        return max(1.0, whole_cpus), gpus
     max_node_cpus = max((node["Resources"].get("CPU", 0) for node in nodes), default=0)
     if not max_node_cpus:  # an autoscaling cluster may have no worker nodes yet
         return DEFAULT_CPUS_PER_WORKER, gpus
