@@ -167,7 +167,7 @@ class CopyingPass:
         expects_audio = audio is not None and audio.start_seconds <= span.start_seconds < (audio.end_seconds or 0)
         if expects_audio and not remuxer.has_audio:
             self._source.warnings.add(
-                "a copy is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
+                "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
         start, end = float(span.start_seconds), float(span.end_seconds)
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])

@@ -49,7 +49,7 @@ def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None
     if isinstance(table, str | os.PathLike):
         folder = str(Path(table).parent)
         if find_longest_tail(path, folder):
-            return Hint("it is beside the table, so pass {video_root}", video_root=folder)
+            return Hint("the video is beside the table, so pass {video_root}", video_root=folder)
     return Hint("give the folder that has the videos with {video_root}", video_root="DIR")
 
 

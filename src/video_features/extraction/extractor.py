@@ -406,7 +406,7 @@ class Extractor:
         if is_live and need is not None:
             raise SettingsError(
                 Message("{} needs the whole length of the video, but a generator or a pipe may be endless", need),
-                hints=["if it has an end, use extractor.extract"],
+                hints=["if the source is finite, use extractor.extract"],
             )
         video, opened = open_single_video(
             converted, source_fps, start_seconds, end_seconds, caller="extractor.iter_extract", reads_once=True

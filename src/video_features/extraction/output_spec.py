@@ -240,7 +240,7 @@ class UndeclaredOutputSpec(OutputSpec):
         return None
 
     def explain_need_for_metadata(self) -> str | None:
-        return "it is unknown which code has computed them"
+        return "it is unknown which code computed the saved outputs"
 
     def choose_test_seconds(self, source_fps: float) -> float:
         return VIDEO_MODEL_SECONDS

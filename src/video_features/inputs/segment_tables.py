@@ -266,7 +266,8 @@ class SegmentFile:
             return [segment for segments in self._segments.values() for segment in segments]
         raise MediaError(
             Message(
-                "{}: {segments} names no video, so among several it applies only to the one with the same stem",
+                "{}: {segments} names no video, "
+                "so in a run of several videos it applies only to the video with the same stem",
                 source.location,
                 segments=self._file,
             ),
@@ -289,7 +290,7 @@ class SegmentFile:
                     inexact_names[1],
                     segments=self._file,
                 ),
-                hints=["use its path, and remove the other's rows"],
+                hints=["use the video's path in the table, and remove the rows with the other name"],
             )
         if inexact_names:
             log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {inexact_names[0]}"))
@@ -301,7 +302,7 @@ class SegmentFile:
                 source.location,
                 segments=self._file,
             ),
-            hints=["add one, or leave the video out"],
+            hints=["add a row, or leave the video out"],
         )
 
     def _fit_to_clip(self, name: str, segment: Segment, source: MediaSource) -> Segment:
@@ -311,11 +312,16 @@ class SegmentFile:
             return segment
         verdict = self._detector.judge(name, segment, duration)
         if verdict is Verdict.CUT:
-            source.warnings.add("already cut: its range passes its end and is at least as long, so it is read whole")
+            source.warnings.add(
+                "already cut: the time range passes the end of the file and is at least as long as the file, "
+                "so it is read whole"
+            )
             return Segment()
         # A range that starts after the end of the video needs no warning, because reading it raises an error.
         if verdict is Verdict.UNCLEAR and duration is not None and segment.start < duration:
-            source.warnings.add("its range passes its end; if the file is already cut, let the range start at 0")
+            source.warnings.add(
+                "the time range passes the end of the file; if the file is already cut, let the range start at 0"
+            )
         return segment
 
     @cached_property

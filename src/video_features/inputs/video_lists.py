@@ -91,7 +91,7 @@ PRECUT_MESSAGE = Message(
     "so each is read whole",
     hints=[Hint("{precut} declares this for all rows", precut=True)],
 )
-PRECUT_HINT = Hint("if the files are already cut to their rows, {precut} reads them whole", precut=True)
+PRECUT_HINT = Hint("if the files are already cut to their time ranges, {precut} reads them whole", precut=True)
 UNSUPPORTED_SIGNATURES = {
     b"\xd0\xcf\x11\xe0": "an old or encrypted Excel workbook: save it as .xlsx or CSV",
     b"\x1f\x8b": "compressed: unpack it with gunzip",
@@ -229,7 +229,10 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     cause = f"{file}: no such file as {first}, nor any other in the list"
     if isinstance(videos, ListedVideos) and videos.root is not None:
         raise MediaError(
-            cause, hints=[f"no single file at any depth of {videos.root} fits; compare it with their names"]
+            cause,
+            hints=[
+                f"no single file at any depth of {videos.root} fits; compare the listed name with the file names there"
+            ],
         )
     folder = Path(file).expanduser().parent
     root = folder if path_exists(str(folder / first)) else "DIR"
@@ -755,7 +758,7 @@ class _TimecodeOrigins:
         if is_edl and fits_from_origin:
             return True
         if fits_from_zero:
-            self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another one")
+            self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another timecode")
             return False
         return fits_from_origin  # if neither reading fits, extraction reports the error
 

@@ -153,7 +153,9 @@ class Settings(AudioSettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings. CLAP's always are.", changes_model=False)
+    normalize: bool = setting(
+        False, "L2-normalize the embeddings. CLAP's embeddings are always normalized.", changes_model=False
+    )
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

@@ -191,7 +191,7 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
     if loader is None:
         raise SettingsError(
             f"this extractor of {extractor.name} was not returned by load, so its settings may not describe it",
-            hints=["call its own method extract for each video"],
+            hints=["call extractor.extract for each video"],
         )
     extractor.ensure_loaded()
     feature, pickled_settings, *extras = loader.restore.args
@@ -399,7 +399,7 @@ def _warn_if_shots_ignore(rendering: Mapping[str, Any], recorded: Mapping[str, A
     ignored = [name for name, value in rendering.items() if value and name not in recorded]
     if ignored:
         without = join_messages(" and ", map(Setting, ignored))
-        hint = f"to apply it to them too, delete {display_location(join_location(root, SHOTS))}"
+        hint = f"to apply it to the shots too, delete {display_location(join_location(root, SHOTS))}"
         log.warning(Message("shots keep their saved settings, without {}", without, hints=[hint]))
 
 

@@ -34,5 +34,5 @@ class DroppedTails:
                     f"{name}: {dropped / self._read[name]:.0%} of the footage follows the last full clip of its video "
                     "or segment, and has no embedding"
                 )
-                hint = Hint("to cover it, extract with {tail} into a new folder", tail="pad")
+                hint = Hint("to include that footage, extract with {tail} into a new folder", tail="pad")
                 log.warning(to_message(cause, hints=[hint]))

@@ -86,7 +86,10 @@ class RunNotices:
 
 
 def _warn_about_untracked_files(name: str) -> None:
-    cause = f"{name}: skipped outputs have the same code and settings, but files that it loads itself are not compared"
+    cause = (
+        f"{name}: skipped outputs have the same code and settings, "
+        "but files that the model loads itself are not compared"
+    )
     hint = "for a new output folder, declare a checkpoint, a config file or a folder as `weights = Weights(path=…)`"
     log.warning(Message("{}", cause, hints=[hint]))
 
@@ -100,7 +103,7 @@ def has_default_colors(request: Request, name: str) -> bool:
 
 def warn_about_unused_prompts(request: Request) -> None:
     if not request.run.show_pred and any(map(_has_prompts, request.features.values())):
-        hint = Hint("add {show_pred} to rank them for each time step", show_pred=True)
+        hint = Hint("add {show_pred} to rank the prompts for each time step", show_pred=True)
         log.warning(Message("the prompts of {pred_texts} are not used, because predictions are off", hints=[hint]))
 
 

@@ -163,8 +163,9 @@ class FeatureSettings:
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
         None,
         Message(
-            "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle). sentence and "
-            "sentence-middle do the same with {segments}. video keeps the mean of each video or listed time range.",
+            "Keep one embedding per shot or segment: the mean (shot) or the middle embedding (shot-middle). "
+            "sentence and sentence-middle do the same with {segments}. "
+            "video keeps the mean of each video or listed time range.",
             segments="sentences",
         ),
         group=Group.SEGMENTS,

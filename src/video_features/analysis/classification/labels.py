@@ -161,7 +161,8 @@ def read_labels(
         elif os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
             if group_column is not None:
                 raise SettingsError(
-                    Message("{group} names a column, and folders have none"), hints=["use a table with path and label"]
+                    Message("{group} names a column, but labels from folders have no columns"),
+                    hints=["use a table with path and label"],
                 )
             _add_folder_names(labels, parse_location(source))
             folder_names.add(PurePath(source).name.lower())

@@ -93,7 +93,8 @@ def find_duplicates(
         find_dataset_format(f"pairs.{format}")  # fail early if an extra is missing
         if threshold is None:
             raise SettingsError(
-                Message("{output} needs a threshold"), hints=["omit both to get sample pairs that help choose one"]
+                Message("{output} needs a threshold"),
+                hints=["omit both to get sample pairs that help choose a threshold"],
             )
         guard = WriteGuard(folder_inputs(folder), folder_inputs(against))
         report_folder = open_report_folder(output, format, guard)

@@ -71,7 +71,7 @@ def table(
 
     Args:
         folder: Path or URL of an output folder.
-        per: What a row is. By default, a video, or a segment if `segments` is given.
+        per: What each row of the table describes. By default, a video, or a segment if `segments` is given.
         segments: A segment table or its file. Its rows keep their order and their columns.
         where: An SQL condition on the columns, in SQLite's dialect. Only matching rows are kept.
         text: One or more texts. The columns `similarity`, `similarity_2` and so on have the mean cosine similarity of

@@ -204,7 +204,9 @@ def _rename_taken(user_columns: Sequence[str], computed: Sequence[str]) -> dict[
         while names[name] in user_columns:
             names[name] = GIVEN_PREFIX + names[name]
     if renamed:
-        log.warning("%s: computed again; the table's own values are kept as %sNAME", ", ".join(renamed), GIVEN_PREFIX)
+        log.warning(
+            "%s: computed again; the input table's own values are kept as %sNAME", ", ".join(renamed), GIVEN_PREFIX
+        )
     return names
 
 

@@ -48,7 +48,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     shell_complete=completion.complete_file,
     help="Save the predicted time ranges as .csv, .json or .parquet.",
 )
-@click.option("--background", metavar="NAME", help="Make the unlabeled time in labeled videos a class of this name.")
+@click.option("--background", metavar="NAME", help="Assign this class to the unlabeled parts of labeled videos.")
 @click.option("--group", metavar="COLUMN", help="Cross-validate by this column, such as subject.  [default: by video]")
 @click.option("--feature", metavar="NAME", help="Use only this feature or model.  [default: the best one]")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
@@ -57,7 +57,9 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
 @_file_option("--classifier", "Apply a saved classifier. With --labels, also evaluate it on them.")
 @_choice_option("--method", ["linear", "knn"], "A linear probe, or k-nearest neighbors.")
 @click.option("--balance", is_flag=True, help="With linear: give rare classes as much weight as frequent ones.")
-@click.option("--neighbors", default=5, metavar="K", show_default=True, help="With knn: the neighbors that vote.")
+@click.option(
+    "--neighbors", default=5, metavar="K", show_default=True, help="With knn: the number of neighbors that vote."
+)
 @click.option("--folds", default=5, metavar="N", show_default=True, help="Folds of the cross-validation.")
 @_choice_option("--overlap", ["refuse", "combine", "shortest"], "What to do where two labels overlap.")
 @click.option(

@@ -36,7 +36,9 @@ if TYPE_CHECKING:
 )
 @click.option("--share", default=0.8, metavar="SHARE", show_default=True, help="Fraction of a video that must match.")
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if the run has several.")
-@click.option("--key", metavar="NAME", help="The output to use, if it has several.  [default: the first embedding]")
+@click.option(
+    "--key", metavar="NAME", help="The output to use, if the feature has several.  [default: the first embedding]"
+)
 @click.option("--with-flat", is_flag=True, help="Also compare black, uniform and silent inputs. Loads no model.")
 @click.option(
     "-o",

@@ -24,7 +24,11 @@ MAX_TEXT_LENGTH = 30
 
 @click.command(short_help="Tabulate and filter videos or shots by quality, labels and more.")
 @click.argument("folder", shell_complete=completion.complete_folder)
-@click.option("--per", type=click.Choice(["video", "shot", "segment", "step"]), help="What a row is.  [default: video]")
+@click.option(
+    "--per",
+    type=click.Choice(["video", "shot", "segment", "step"]),
+    help="What each row of the table describes.  [default: video]",
+)
 @click.option("--segments", metavar="FILE", help="A table of time ranges, whose rows and columns are kept.")
 @click.option("--where", metavar="SQL", help="Keep only the rows that meet this condition.")
 @click.option("--text", metavar="TEXT", multiple=True, help="Add the cosine similarity to this text. Can be repeated.")
@@ -38,7 +42,9 @@ MAX_TEXT_LENGTH = 30
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
 @click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several fit.")
-@click.option("--duplicates", metavar="FILE", help="A table of pairs.  [default: the one in FOLDER/duplicates]")
+@click.option(
+    "--duplicates", metavar="FILE", help="A table of pairs from `duplicates`.  [default: the one in FOLDER/duplicates]"
+)
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate, if --segments has frame numbers.")
 @click.option("--video-root", metavar="DIR", help="Folder or URL that the paths in --segments are relative to.")

@@ -59,9 +59,13 @@ CONVERT_FORMATS = (
 @click.option(
     "--per",
     type=click.Choice(["shot", "sentence", "word"]),
-    help="Export one row or cue per shot, sentence or word. With it, parquet is a segment table too.",
+    help="Export one row or cue per shot, sentence or word. With this option, parquet also writes a segment table.",
 )
-@click.option("--overwrite", is_flag=True, help="Replace converted outputs with other settings, and other subtitles.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace converted outputs whose settings differ, and subtitle files whose content differs.",
+)
 @click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
 def convert(folder: str, format: str, output: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
     """Convert the finished outputs in FOLDER to another format. The originals are kept.

@@ -44,7 +44,10 @@ GROUPS: dict[str, list[str | Group]] = {
     "Unusual files": [Group.RENDERING, Group.DECODING],
 }
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
-PRECUT_HELP = "The listed files are already cut to their rows: read each whole.  [default: decided by their lengths]"
+PRECUT_HELP = (
+    "Each listed file is already cut to its row's time range, so read the whole file.  "
+    "[default: detected by comparing the files' durations with their time ranges]"
+)
 
 
 class GroupedCommand(click.Command):

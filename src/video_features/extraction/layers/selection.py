@@ -106,7 +106,9 @@ class GuessedMap:
         cause = Message(template, model_name, reason, self.place, tuple(self.shape), (1, *input_shape))
         hints = []
         if self.module is None:
-            hints.append(Hint("to confirm this, pass the tensor through an nn.Identity, and name that in {modules}"))
+            hints.append(
+                Hint("to confirm this, pass the tensor through an nn.Identity, and name that module in {modules}")
+            )
         else:
             hints.append(Hint("{modules} confirms this", modules=self.module))
             if self.other_modules:
@@ -224,7 +226,7 @@ class OutputSelection:
 
     def describe_doubt(self, layers: Sequence[TokenLayout], name: str) -> Message | None:
         """Return a warning if pooling may be wrong because the class token or the tokens' positions are unknown."""
-        unchanged = Hint("{pool} saves all of them, in the model's order", pool="tokens")
+        unchanged = Hint("{pool} saves all tokens, in the model's order", pool="tokens")
         for tokens in layers:
             if self.pool == "cls":
                 if tokens.grid and not tokens.class_tokens:

@@ -127,7 +127,10 @@ class ListSampler(IndexSampler):
             return
         lacks_last_frames = self._num_seen < self._inside.stop and not self.is_done
         if self._has_unexpected_frames or lacks_last_frames:
-            yield "the decoded frames differ from the video's packets, by which they are counted; is it damaged?"
+            yield (
+                "the decoded frames differ from the video's packets, which were used to count the frames; "
+                "is the file damaged?"
+            )
 
     def _expected_without_limit(self) -> int:
         return len(self._indices)

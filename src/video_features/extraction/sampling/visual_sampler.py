@@ -26,7 +26,7 @@ from .change_filter import ChangeFilter
 
 # If at most one in this many frames is selected, the decoder may skip the other frames.
 SPARSE_RATIO = 2
-HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
+HOLD_HINT = Hint("{gaps} repeats the frame before the gap", gaps="hold")
 
 
 @dataclass(frozen=True)
@@ -203,7 +203,7 @@ class VisualSampler(Sampler):
         if not self.has_rate:
             yield self._gaps_found.describe("video", "extraction continues after it")
         elif self._gaps == "hold":
-            yield self._gaps_found.describe("video", "the frame before it is repeated")
+            yield self._gaps_found.describe("video", "the frame before the gap is repeated")
         else:
             yield to_message(self._gaps_found.describe("video", "it gets no embeddings"), hints=[HOLD_HINT])
 

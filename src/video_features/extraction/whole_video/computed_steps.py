@@ -274,7 +274,7 @@ def _to_array(key: object, value: object) -> Array:
 def _check_keys(keys: Sequence[object], *, has_texts: bool) -> None:
     """Raise MediaError unless every key can be used as the name of a file and of a column."""
     if not keys:
-        raise MediaError("compute returns no values", hints=["add an array to its dictionary"])
+        raise MediaError("compute returns no values", hints=["add an array to the dictionary that compute returns"])
     taken = {*RESERVED_KEYS, *(f"{key}{SCALE_SUFFIX}".casefold() for key in keys)}
     if has_texts:
         taken.add("text")  # the column of the texts in a table

@@ -353,7 +353,7 @@ class _MemberScan:
 
     def _warn_about_late_version(self, member: Member) -> None:
         path = escape_unprintable(display_location(get_member_location(self._location, member)))
-        hint = Hint("give this path with {overwrite} to extract the last one", overwrite=True)
+        hint = Hint("give this path with {overwrite} to extract the last version", overwrite=True)
         log.warning(to_message(f"{path}: its first version was read before a later one was found", hints=[hint]))
 
 
@@ -427,4 +427,6 @@ class SpreadFrameDetector:
         if other_location != location and other_first_frame != first_frame:
             self._has_warned = True
             text = f"{other_location} and {location} have different frames of {video.name}, and each is read as a video"
-            log.warning(to_message(escape_unprintable(text), hints=["if they are one, unpack them into one folder"]))
+            log.warning(
+                to_message(escape_unprintable(text), hints=["if they are one video, unpack them into one folder"])
+            )

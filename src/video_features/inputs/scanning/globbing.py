@@ -94,7 +94,7 @@ def _split_pattern(pattern: str) -> tuple[str, ...]:
     path = PurePath(pattern)
     misuses_any_depth = any(ANY_DEPTH in part and part != ANY_DEPTH for part in path.parts)
     if not path.parts or path.anchor or misuses_any_depth:
-        cause = "it must be a relative path, and ** a whole name in it"
+        cause = "it must be a relative path, and ** must be a whole path component"
         raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
     return path.parts
 

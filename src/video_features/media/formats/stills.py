@@ -190,7 +190,7 @@ class ImageFolder(Stills):
         if samples := find_samples(names):
             self.warnings.add(
                 f"reading the series {samples[0]}, {samples[1]} and so on as the seconds of one video",
-                hints=[f"if each is a video, choose one as {self.location}/{samples[0]}"],
+                hints=[f"if each series is a separate video, choose one as {self.location}/{samples[0]}"],
             )
         if other_media:
             self.warnings.add(

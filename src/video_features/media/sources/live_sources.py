@@ -40,8 +40,9 @@ def open_live_source(
 
 def _refuse_second_pass(location: str) -> NoReturn:
     raise MediaError(
-        f"{location}: a live source is read only once, but this model or one of its settings needs all of it first",
-        hints=["if it has an end, use extractor.extract"],
+        f"{location}: a live source is read only once, "
+        "but this model or one of its settings needs the whole video first",
+        hints=["if the source is finite, use extractor.extract"],
     )
 
 

@@ -36,7 +36,9 @@ class FrameIterator(MemoryVideo):
     def iter_copies(self) -> Iterator[npt.NDArray[np.uint8]]:
         """Yield a copy of each frame, (H, W, 3): the producer may reuse its buffer."""
         if not self.is_unread:
-            raise MediaError("the iterator of frames has already been read", hints=["create another, or pass a list"])
+            raise MediaError(
+                "the iterator of frames has already been read", hints=["create a new iterator, or pass a list"]
+            )
         self.is_unread = False
         count = 0
         first_shape = None

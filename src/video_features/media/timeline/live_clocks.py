@@ -81,7 +81,7 @@ class LiveVideoClock:
         if self._stalled_frames < min_frames:
             return previous + step
         if self._stalled_frames == min_frames:
-            detail = f"assuming {float(1 / self._frame_duration):.4g} fps until they advance again"
+            detail = f"assuming {float(1 / self._frame_duration):.4g} fps until the timestamps advance again"
             self._faults.report("the video timestamps stand still", self._stall_start, detail)
         return self._stall_start + self._stalled_frames * self._frame_duration
 

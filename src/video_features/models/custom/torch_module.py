@@ -266,7 +266,9 @@ def _warn_if_temporal(transform: Transform) -> None:
     # The transform's output may be (T, 3, h, w) or (3, T, h, w), so try both as the time axis.
     if all(measure_difference(np.concatenate(frames, time_axis), whole) > TOLERANCE for time_axis in (0, 1)):
         cause = "the transform gets single frames, so what it does across the frames of a clip has no effect"
-        log.warning(to_message(cause, hints=[Hint("move that into the module, or choose frames with {frame_step}")]))
+        log.warning(
+            to_message(cause, hints=[Hint("move those operations into the module, or choose frames with {frame_step}")])
+        )
 
 
 def _transform_image(transform: Transform, frame: RGB) -> Array:

@@ -76,7 +76,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
     )
     stack_size: int | None = setting(
         None,
-        f"Frames per clip. With audio alone, a clip lasts as long.  [default: {CLIP_FRAMES}]",
+        f"Frames per clip. With audio alone, this still sets the clip's duration.  [default: {CLIP_FRAMES}]",
         metavar="N",
         is_recorded_by_default=False,  # readers take outputs without a `stack_size` for single frames
     )

@@ -78,16 +78,16 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
     )
     min_seconds: float | None = setting(
         None,
-        "Merge shorter shots with a neighbor, across the less confident boundary.",
+        "Merge shots shorter than this with a neighbor, across the less confident boundary.",
         metavar="SECONDS",
         bounds=Bounds(0, MAX_SECONDS, "no recording is longer"),
         changes_model=False,
     )
     max_seconds: float | None = setting(
         None,
-        "Split longer shots into equal segments.",
+        "Split shots longer than this into equal segments.",
         metavar="SECONDS",
-        bounds=Bounds(0.001, MAX_SECONDS, "no frame is shorter, and no recording longer"),
+        bounds=Bounds(0.001, MAX_SECONDS, "the limits cover everything from one frame to a whole recording"),
         changes_model=False,
     )
     transitions: Literal["keep", "drop"] = setting(
@@ -119,7 +119,7 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
                     max_seconds=self.max_seconds,
                     min_seconds=self.min_seconds,
                 ),
-                hints=[Hint("it must be at least twice {min_seconds}")],
+                hints=[Hint("the maximum must be at least twice {min_seconds}")],
             )
 
 

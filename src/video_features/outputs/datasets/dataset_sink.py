@@ -196,7 +196,8 @@ class DatasetSink:
         if not self._has_warned_about_grids:
             self._has_warned_about_grids = True
             log.warning(
-                "%s holds sequences of tokens, so new grids are flattened row by row; another output folder keeps them",
+                "%s holds sequences of tokens, so new grids are flattened row by row; "
+                "another output folder keeps them as grids",
                 display_location(self.storage.location(self.get_folder(provenance))),
             )
         shapes = {key: list(array.shape) for key, array in values.items()}

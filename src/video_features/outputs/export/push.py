@@ -65,7 +65,8 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     index.warn_about_missing()
     if index.former_outputs:
         log.warning(
-            "%s under former names of videos: uploaded too, so that these names load; `extract --prune` removes them",
+            "%s under former names of videos: uploaded too, so that the videos still load by these names; "
+            "`extract --prune` removes them",
             pluralize(len(index.former_outputs), "output"),
         )
     feature_files = (name for group in groups for name in group.files)

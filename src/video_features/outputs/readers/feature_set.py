@@ -87,7 +87,7 @@ def report_averaged_layers(output: SavedOutput) -> None:
     provenance = output.metadata.provenance
     layers = provenance.settings.get("layers")
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
-        log.info("%s: using the mean of its layers; `extract --layer` saves a single one", provenance.model_label)
+        log.info("%s: using the mean of its layers; `extract --layer` saves a single layer", provenance.model_label)
 
 
 def describe_default_key(output: SavedOutput, key: str) -> list[str]:

@@ -206,7 +206,8 @@ class OutputIndex:
             other = foreign.setdefault(video, displayed)
             if other != displayed:
                 raise SettingsError(
-                    f"{other} and {displayed} may both be {video}; use that path, and remove the other's rows"
+                    f"{other} and {displayed} may both be {video}; use that path, "
+                    "and remove the rows with the other name"
                 )
         if foreign:
             video, path = map(escape_unprintable, min(foreign.items()))

@@ -125,7 +125,7 @@ class PruneScope:
                         for member, size in _measure_members(path).items():
                             by_size[size].append(member)
         except OSError as error:
-            text = "nothing is pruned, because %s cannot be read (%s); prune again once it can"
+            text = "nothing is pruned, because %s cannot be read (%s); prune again once it can be read"
             log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
             return None
         return by_size

@@ -180,7 +180,9 @@ class TaskClaims:
             return
         mount_type = get_mount_type(root)
         if mount_type in BUCKET_MOUNTS:
-            hint = Hint("if several machines write there, give each its share, as in {shard}", shard="1/2")
+            hint = Hint(
+                "if several machines write there, give each machine its share of the videos, as in {shard}", shard="1/2"
+            )
             log.warning(
                 Message(
                     "{}: is mounted with {}, so other machines cannot see which videos this job has claimed",

@@ -129,7 +129,9 @@ class BenchmarkFile:
             raise SettingsError(f"path: expected one below the folder of the recipe, got {self.path}")
         is_single = list(self.arrays) == [""]
         if is_single != self.path.endswith(SINGLE_ARRAY_SUFFIXES) and not self.path.endswith(TORCH_SUFFIXES):
-            raise SettingsError(f"{self.path}: expected an `array` for .npy and .pkl, and else named `arrays`")
+            raise SettingsError(
+                f"{self.path}: expected an `array` for .npy and .pkl, and named `arrays` for other formats"
+            )
         for name in RESERVED_ARRAY_NAMES.get(PurePath(self.path).suffix, ()):
             if name in self.arrays:
                 raise SettingsError(f"{self.path}: an array in it cannot have the name {name}; give it another")
