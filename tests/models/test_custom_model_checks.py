@@ -430,6 +430,14 @@ def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor
 
 
 @pytest.mark.slow
+def test_worker_that_probes_for_its_parent_uses_the_programs_seed(monkeypatch):
+    monkeypatch.setattr("video_features.runner.engines.process_executor.CPU", None)  # any device counts as a GPU
+    torch.manual_seed(0)
+    family = make_scaled_color("torch.rand(())")
+    assert [save(family, isolate=isolate).status for isolate in (False, True)] == ["done", "skipped"]
+
+
+@pytest.mark.slow
 def test_outputs_of_a_worker_without_the_programs_seed_count_as_done():
     torch.manual_seed(0)
     family = make_scaled_color("torch.rand(())")

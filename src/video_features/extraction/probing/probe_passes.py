@@ -90,11 +90,14 @@ def probing_on(device: Device, precision: Precision = "fp32") -> Iterator[None]:
         yield
 
 
+def is_seeded() -> bool:
+    return torch.initial_seed() <= MAX_CHOSEN_SEED
+
+
 def build_on(device: Device, build_model: Callable[[], nn.Module]) -> nn.Module:
     """Build a model on the device. A program that sets a seed gets the same random weights each time."""
     release_memory(device)
-    is_seeded = torch.initial_seed() <= MAX_CHOSEN_SEED
-    with torch.random.fork_rng(devices=[], enabled=is_seeded):
+    with torch.random.fork_rng(devices=[], enabled=is_seeded()):
         model = build_model().eval()
     return retry_with_spilling(lambda: model.to(str(device)))
 

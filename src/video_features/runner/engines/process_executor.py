@@ -421,7 +421,7 @@ def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
     child = _start_process()
     _probe_processes.append((config.run, child))
     try:
-        child.channel.send(ProbeModels(config))
+        child.channel.send(ProbeModels(config, _get_seeded_rng_state()))
         reply: ProbeDone = child.channel.receive(on_log=partial(LogRelay().log, "first worker"))
     except ChannelClosed:
         stop_probe_process()
@@ -429,6 +429,17 @@ def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
     if reply.error is not None:
         raise reply.error
     return reply.findings
+
+
+def _get_seeded_rng_state() -> bytes | None:
+    """Return the state of PyTorch's generator, if the user's program has set a seed."""
+    if "torch" not in sys.modules:
+        return None
+    import torch
+
+    from ...extraction.probing.probe_passes import is_seeded
+
+    return torch.get_rng_state().numpy().tobytes() if is_seeded() else None
 
 
 def stop_probe_process() -> None:

@@ -19,8 +19,8 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from multiprocessing.connection import Connection
@@ -48,9 +48,15 @@ LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video
 
 @dataclass(frozen=True)
 class ProbeModels:
-    """Asks a new worker to load the model metadata into the disk cache."""
+    """Asks a new worker to load the model metadata into the disk cache.
+
+    Attributes:
+        rng_state: The state of PyTorch's generator in a parent that has set a seed. The worker probes with this
+            state, so that random weights get the signature that they have in the parent.
+    """
 
     config: WorkerConfig
+    rng_state: bytes | None
 
 
 @dataclass(frozen=True)
@@ -167,14 +173,17 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
     with suppress(KeyboardInterrupt, ChannelClosed, WorkerStopped):
         unblock_signals()
         request = channel.receive()
-        probed = ProbeDone()
+        known: FindingsByKey = {}
         if isinstance(request, ProbeModels):
-            probed = _probe_models(request.config)
+            with _using_rng_state(request.rng_state):
+                probed = _probe_models(request.config)
             channel.send(probed)
+            if request.rng_state is None:  # the models are loaded without the seed, which may change their weights
+                known = probed.findings
             request = channel.receive()
         try:
             device = _claim_device(request.config, request.device)
-            with probe_options(known=probed.findings):
+            with probe_options(known=known):
                 processor = request.config.create_processor(request.threads, _get_probe_device(device))
             package_log.setLevel(logging.DEBUG if is_verbose else logging.INFO)
             processor.load(device)
@@ -208,6 +217,18 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
         return error
     where = "" if device_name is None else f" on {device_name}"
     return UnexpectedError(f"a worker process{where} cannot start: {format_exception(error)}")
+
+
+@contextmanager
+def _using_rng_state(state: bytes | None) -> Iterator[None]:
+    if state is None:
+        yield
+        return
+    import torch
+
+    with torch.random.fork_rng(devices=[]):
+        torch.set_rng_state(torch.tensor(list(state), dtype=torch.uint8))
+        yield
 
 
 def _probe_models(config: WorkerConfig) -> ProbeDone:
