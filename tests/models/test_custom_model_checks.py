@@ -325,6 +325,18 @@ def test_real_inputs_give_the_keys_and_dtypes_if_generated_inputs_fail():
     assert_close(values["color"], MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True))
 
 
+def test_table_refuses_another_shape_from_a_model_without_a_signature():
+    def column_means(batch):
+        assert batch.shape[2] == 2  # rejects the generated frames
+        return batch.mean((1, 2))
+
+    for width, status in [(4, "done"), (6, "failed")]:
+        np.save(f"{width}.npy", np.ones((1, 2, width, 3), np.uint8))
+        (outcome,) = extract(f"{width}.npy", Apply(column_means), source_fps=1, output="out", format="parquet", **CPU)
+        assert outcome.status == status
+    assert "one shape" in outcome.reason
+
+
 def test_model_that_takes_only_the_videos_size():
     model = nn.Sequential(nn.Flatten(), nn.Linear(FRAMES[0].size, 4), nn.Tanh())
     assert_close(embed(model), model(PIXELS / 255))

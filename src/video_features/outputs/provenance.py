@@ -405,7 +405,9 @@ class OutputMetadata:
     @property
     def is_from_own_model(self) -> bool:
         """Whether a user's model chose the keys, shapes and types of the arrays, which may be integers."""
-        return bool(self.provenance.signatures) or self.is_from_video_model
+        if self.provenance.code is not None:
+            return True
+        return bool(self.provenance.signatures) or self.is_from_video_model  # legacy metadata has no `code`
 
     @property
     def is_from_video_model(self) -> bool:

@@ -330,7 +330,10 @@ class ModelProbe(ABC, Generic[Details]):
 
         release_memory(self.choose_device())
         self.findings = ProbeFindings(warnings=self.findings.warnings)
-        template = "{} is checked on its first real inputs and runs in plain PyTorch, as generated inputs failed: {}"
+        template = (
+            "{} is checked on its first real inputs, which may not reveal a state, and runs in plain PyTorch, "
+            "as generated inputs failed: {}"
+        )
         self.warn_once(Message(template, self.stream.model, failures[0]))
 
     def _probe_test_size(self, first_item: Array) -> None:
