@@ -1,4 +1,4 @@
-"""Forward passes and model builds for `ModelMeasurer` that leave the process's state as it was."""
+"""Helpers that build and run a model for `ModelMeasurer` without changing global state, such as random seeds."""
 
 from __future__ import annotations
 
@@ -22,9 +22,11 @@ from ...runtimes.pytorch import DTYPES, allow_tf32, stack_on_device
 from ...settings.feature_settings import Precision
 from .batch_check import copy_arrays, is_close
 
-MAX_CHOSEN_SEED = 2**32  # unless a program sets a seed, PyTorch draws one of 53 or 64 bits
+# A larger initial seed means that the program has set no seed: PyTorch's own seeds have 53 or 64 bits.
+MAX_CHOSEN_SEED = 2**32
 TRANSFORM_REPEATS = 16
-TRANSFORM_REPEATS_IF_DRAWING = 256  # if the transform draws random numbers: an augmentation may apply only rarely
+# A transform that draws random numbers is repeated more often, because an augmentation may apply only rarely.
+TRANSFORM_REPEATS_IF_DRAWING = 256
 
 
 class ProbePasses:
@@ -50,7 +52,8 @@ class PrecisionRecorder(TorchFunctionMode):
 
     def __init__(self, model: nn.Module) -> None:
         super().__init__()
-        self._dtypes = {parameter.dtype for parameter in model.parameters()}  # TorchScript's operators are not seen
+        # Start with the weights' dtypes, because operators inside TorchScript do not reach `__torch_function__`.
+        self._dtypes = {parameter.dtype for parameter in model.parameters()}
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
@@ -121,7 +124,7 @@ def describe_hardware(device: Device) -> str:
 
 @contextmanager
 def fork_random_states(seed: int | None = None) -> Iterator[None]:
-    """Restore the global generators afterward. With a seed, a model that samples gets the same verdict in every run."""
+    """Restore the global random generators after the block. A `seed` makes the block's random numbers repeatable."""
     with torch.random.fork_rng(devices=[]), ExitStack() as stack:
         stack.callback(random.setstate, random.getstate())
         stack.callback(np.random.set_state, np.random.get_state())

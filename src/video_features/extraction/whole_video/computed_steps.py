@@ -20,8 +20,10 @@ from ..layers.selected_streams import RESERVED_KEYS
 TIME_KEYS = ("start_seconds", "end_seconds")
 TEXT_LENGTH_KEY = "text_length"  # every output needs an array, so a result with only texts gets their lengths
 ROUNDING_SAMPLE_SIZE = 1 << 14  # about this many values of an array are checked for destructive rounding
-MAX_ROUNDING_SHARE = 0.1  # of the range of an array's values
-NOISE_ULPS = 100  # values that differ by fewer units in the last place count as constant
+# Rounding causes a warning if its error exceeds this fraction of the range of an array's values.
+MAX_ROUNDING_SHARE = 0.1
+# Values that differ by less than this many float epsilons, relative to their size, count as constant.
+NOISE_ULPS = 100
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,7 @@ class ComputedSteps:
     @classmethod
     def concatenate(cls, parts: Sequence[ComputedSteps], name: str) -> ComputedSteps:
         """Join the steps of a video's segments. Raises MediaError if their shapes differ. Types are promoted."""
+        # Ignore segments without time steps. If all are empty, keep one for its keys and shapes.
         parts = [part for part in parts if len(part.start_seconds)] or parts[:1]
         if not parts:
             return cls({name: np.zeros(0, np.float32)}, np.zeros(0), np.zeros(0))
@@ -111,14 +114,14 @@ class ComputedSteps:
         )
 
     def check_not_all_nan(self) -> None:
-        """Raise MediaError if nothing was measured, which suggests a fault of the model."""
+        """Raise MediaError if every value is NaN, which suggests that the model is broken."""
         arrays = [array for array in self.values.values() if array.size]
         if arrays and all(np.isnan(array).all() for array in arrays):
             hints = ["if there is nothing to measure, also return a count, or empty start_seconds and end_seconds"]
             raise MediaError("compute returns only NaN", hints=hints) from FloatingPointError()
 
     def check_not_before(self, segment: Segment) -> None:
-        """Raise MediaError for times that seem to count from the start of a range."""
+        """Raise MediaError if a time step ends before the segment, as when times count from the segment's start."""
         earliest = float(segment.start - ROUNDING_SECONDS)
         if segment.start and (self.end_seconds < earliest).any():
             raise MediaError(
@@ -145,7 +148,10 @@ class ComputedSteps:
         return values, scales
 
     def iter_warnings(self, stored: Mapping[str, Array], scales: Mapping[str, Array]) -> Iterator[tuple[str, Message]]:
-        """Yield a topic and a warning for NaN, and for each array that rounding destroys. Takes `convert`'s result."""
+        """Yield (topic, warning) if there is NaN, and for each array that loses its information by rounding.
+
+        `stored` and `scales` are the results of `convert`.
+        """
         floats = {key: array for key, array in self.values.items() if array.dtype.kind == "f" and array.size}
         with_nan = [key for key, array in floats.items() if np.isnan(array).any()]
         if with_nan:
@@ -180,6 +186,7 @@ def _quantize_steps(key: str, floats: Array) -> tuple[Array, Array]:
 
 def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
     """Return whether the rounding errors of the stored values are large compared with how much the values differ."""
+    # Check a sample of rows, with the array viewed as a matrix with `width` columns.
     shape = array.squeeze().shape
     width = shape[-1] if len(shape) > 1 else 1
     rows = array.reshape(-1, width)
@@ -198,7 +205,8 @@ def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
         return True
     if scales is not None:  # int8 is expected to round the small columns of an embedding coarsely
         return False
-    # A clock or a counter has a wide range, or is one column among others. It loses whole units, and its increments.
+    # Also check each column, to catch large counters or timestamps: their rounding error may be small relative to the
+    # range, yet exceed both 1 and the average step between rows.
     column_errors = errors.max(axis=0)
     next_rows = rows[np.minimum(sampled + 1, len(rows) - 1)]
     increments = np.nan_to_num(np.abs(next_rows - exact))

@@ -8,8 +8,9 @@
     TRACKER.reset()             TRACKER.update(…)          no: a global variable counts like an attribute
     return self.buffer          inputs.mean()              no
 
-The attributes are taken from the bytecode, so that a branch counts before any video has taken it. They are compared by
-name alone: `x.mean()` counts as a use of `self.mean`. Such a mistake costs only the overlap.
+The attributes that each method uses are found in its bytecode, which also covers branches that have not run yet.
+Attributes are compared by name alone, so `x.mean()` counts as a use of `self.mean`. A false match is harmless: `read`
+and `compute` then take turns instead of overlapping.
 """
 
 from __future__ import annotations
@@ -38,14 +39,15 @@ DYNAMIC_LOOKUPS = {"getattr", "setattr", "vars", "__dict__"}  # code with these 
 CONSTANT_TYPES = (NoneType, Number, str, bytes, range, slice, PurePath, Enum, np.dtype, FeatureSettings)
 STATELESS_GLOBAL_TYPES = (FunctionType, BuiltinFunctionType, np.ufunc, logging.Logger)
 METHOD_WRAPPERS = (MethodType, staticmethod, classmethod, property, cached_property, partial, partialmethod)
-# The limits of `list_parts`, which runs for each video. An attribute may take two levels: the `__dict__` and the value.
+# These limits keep `list_parts` fast, as it runs for each video. Reaching an attribute may take two levels of depth:
+# one for the `__dict__`, and one for the value.
 MAX_DEPTH = 6
 MAX_PARTS_PER_OBJECT = 100
 MAX_PARTS_PER_LEVEL = 1000
 
 
 class SharedState:
-    """What the `read` method of a loaded `VideoModel` has in common with its `compute` method.
+    """Finds the mutable state that the `read` and `compute` methods of a loaded `VideoModel` share.
 
     Args:
         model: The result of `load_model`.
@@ -65,12 +67,12 @@ class SharedState:
                 self.names.add(name)
 
     def is_reused_by_read(self, parts: Iterable[object]) -> bool:
-        """Return whether any of these parts of `read`'s result is an attribute that the next `read` may modify."""
+        """Return whether `read` has returned an object that it also keeps as an attribute, and so may overwrite."""
         return _have_common_object(self._read.get_mutable_values().values(), parts)
 
 
 class _AttributeUse:
-    """The names that a method uses, including the names in the user's methods and functions that it refers to.
+    """Collects the attributes and globals that a method uses, directly or through the user's other functions.
 
     Attributes:
         assigned: The attributes and global variables among `names` that are assigned or deleted.
@@ -180,7 +182,8 @@ def list_parts(values: Iterable[object]) -> list[object]:
 
 
 def _list_direct_parts(value: object) -> list[object]:
-    if isinstance(value, FunctionType):  # without its globals, which lead to everything
+    # Leave out the function's globals, through which almost every object could be reached.
+    if isinstance(value, FunctionType):
         return [*gc.get_referents(*value.__closure__ or ()), *(value.__defaults__ or ())]
     if isinstance(value, np.ndarray):
         return [value.base]
