@@ -2,7 +2,7 @@
 # up to `maxReplicas` workers while videos wait, and deletes the cluster at the end.
 #   kubectl create secret generic s3 --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
 #   kubectl create -f docs/cluster/kuberay.yaml
-# Build the image yourself: a Ray image with the same Python and Ray, plus `pip install "video_features[ray,remote]"`.
+# Build the image yourself: a Ray image with the same Python and Ray, plus `pip install ".[ray,remote]"` in a clone.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata:

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from video_features import load
+from video_features import __version__, load
 from video_features.weights.resolve import DownloadError
 
 pytestmark = [pytest.mark.slow, pytest.mark.downloads]
@@ -27,7 +27,7 @@ def test_the_notebook_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     notebook = nbformat.read(NOTEBOOK, as_version=4)
     assert not any(cell.get("outputs") or cell.get("execution_count") for cell in notebook.cells)  # saved without them
     (install,) = (cell for cell in notebook.cells if "install" in cell.metadata.get("tags", []))
-    assert "video_features[demo]" in install.source
+    assert f"video_features-{__version__}-py3-none-any.whl[demo]" in install.source
     notebook.cells.remove(install)
     for cell in notebook.cells:  # OpenVINO would take several seconds to convert the model
         cell.source = cell.source.replace('output="features"', 'output="features", runtime="torch"')

@@ -281,7 +281,9 @@ def test_mismatched_claim_seconds_are_rejected(tmp_path: Path) -> None:
         assert claim is not None
         lease = lease_path(tmp_path, sidecar)
         lease.write_text(lease.read_text().replace(f"host={socket.gethostname()}", "host=elsewhere"))
-        with pytest.raises(SettingsError, match=r"claim_seconds=30 differs from that of another process that shares"):
+        with pytest.raises(
+            SettingsError, match=r"claim_seconds=30 differs from the value of another process that shares"
+        ):
             ClaimManager(tmp_path, 30).claim([sidecar])
 
 

@@ -34,7 +34,7 @@ class RunSettings:
     )
     device: str | None = setting(
         None,
-        "Device to run on: cpu, cuda:N or mps.  [default: a GPU if available; on the command line, all GPUs]",
+        "Device to run on: cpu, cuda:N or mps.  [default: a GPU if available; the extract command uses all GPUs]",
         metavar="NAME",
     )
     devices: tuple[str, ...] | None = setting(

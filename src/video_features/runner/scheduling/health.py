@@ -91,7 +91,9 @@ class RunHealth:
             )
             self._stop_error = UnexpectedError(
                 Message("{}, with every worker ({})", what, describe_cause(outcome)),
-                hints=[] if self._run_log is None else ["if only these videos are at fault, a rerun gets past them"],
+                hints=[]
+                if self._run_log is None
+                else ["if only these videos are at fault, a rerun continues after them"],
             )
 
     def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:

@@ -123,10 +123,10 @@ class BenchmarkFile:
             self._check_shared_names()
         elif "{video}" not in self.path or not self.path.endswith(SUFFIXES):
             raise SettingsError(
-                f"path: expected one with {{video}} that ends in {', '.join(SUFFIXES)}, got {self.path}"
+                f"path: expected a path with {{video}} that ends in {', '.join(SUFFIXES)}, got {self.path}"
             )
         if PurePath(self.path).anchor or ".." in PurePath(self.path).parts:
-            raise SettingsError(f"path: expected one below the folder of the recipe, got {self.path}")
+            raise SettingsError(f"path: expected a path below the folder of the recipe, got {self.path}")
         is_single = list(self.arrays) == [""]
         if is_single != self.path.endswith(SINGLE_ARRAY_SUFFIXES) and not self.path.endswith(TORCH_SUFFIXES):
             raise SettingsError(
@@ -136,7 +136,7 @@ class BenchmarkFile:
             if name in self.arrays:
                 raise SettingsError(f"{self.path}: an array in it cannot have the name {name}; give it another")
         if self.has_crops and any(array.vectors for array in self.arrays.values()):
-            raise SettingsError(f"{self.path}: vectors leaves no crops, so {{crop}} cannot be in the path")
+            raise SettingsError(f"{self.path}: vectors flattens the crops, so {{crop}} cannot be in the path")
         if self.has_crops and any(array.transposed for array in self.arrays.values()):
             raise SettingsError(f"{self.path}: transposed cannot be combined with {{crop}} in the path")
 

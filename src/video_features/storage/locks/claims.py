@@ -238,7 +238,7 @@ class ClaimManager:
         if holder.lease_seconds != self._lease_seconds:
             raise SettingsError(
                 Message(
-                    "{claim_seconds} differs from that of another process that shares {} ({:g} on {})",
+                    "{claim_seconds} differs from the value of another process that shares {} ({:g} on {})",
                     self._root,
                     holder.lease_seconds,
                     holder,
