@@ -79,12 +79,13 @@ def test_warning_if_rounding_destroys_an_array(result, dtype, is_destroyed, capl
 @pytest.fixture
 def recipe(tmp_path):
     path = tmp_path / "latents.yaml"
-    path.write_text('feature: mine\nfiles: [{path: "{video}.npy", array: mine}, {path: "{video}.pt", array: mine}]')
+    files = [{"path": name, "array": {"of": "mine", "time_axis": False}} for name in ("{video}.npy", "{video}.pt")]
+    path.write_text(json.dumps({"feature": "mine", "files": files}))
     return str(path)
 
 
 @pytest.mark.parametrize(
-    ("result", "shape"), [(np.ones((1, 3, 2)), (1, 3, 2)), (0.5, ()), (timed(mine=np.ones((1, 5))), (1, 5))]
+    ("result", "shape"), [(np.ones((1, 3, 2)), (1, 3, 2)), (0.5, ()), (timed(mine=np.ones((1, 5))), (5,))]
 )
 def test_recipe_saves_the_returned_shape(result, shape, recipe, tmp_path):
     extract_results([result], tmp_path, recipe=recipe)
@@ -92,19 +93,14 @@ def test_recipe_saves_the_returned_shape(result, shape, recipe, tmp_path):
 
 
 @pytest.mark.parametrize(("result", "expected"), [([[1, 2], [3, 4]], [[[1, 2], [3, 4]]]), (0.5, [[0.5]])])
-def test_recipe_with_one_row_keeps_the_time_axis(result, expected, tmp_path):
+def test_recipe_keeps_the_time_axis_by_default(result, expected, tmp_path):
     recipe = tmp_path / "latents.yaml"
-    recipe.write_text('feature: mine\nfiles: [{path: "{video}.npy", array: {of: mine, rows: 1}}]')
+    recipe.write_text('feature: mine\nfiles: [{path: "{video}.npy", array: mine}]')
     extract_results([result], tmp_path, recipe=str(recipe))
     assert np.load(tmp_path / "latents/v0.npy").tolist() == expected
 
 
-def test_recipe_keeps_the_time_axis_beside_legacy_outputs(recipe, tmp_path):
-    results = [np.ones(3)] * 2
-    extract_results(results, tmp_path, count=1)
-    sidecar = tmp_path / "mine/v0_mine.json"
-    metadata = json.loads(sidecar.read_text())
-    del metadata["source"]["has_time_axis"]
-    sidecar.write_text(json.dumps(metadata))
-    extract_results(results, tmp_path, recipe=recipe)
-    assert [np.load(path).shape for path in tmp_path.glob("latents/*.npy")] == [(1, 3), (1, 3)]
+def test_recipe_without_a_time_axis_drops_no_time_steps(recipe, tmp_path, caplog):
+    extract_results([timed(mine=np.ones((2, 5)))], tmp_path, recipe=recipe)
+    assert "needs exactly one time step, but mine has 2" in caplog.text
+    assert not list(tmp_path.glob("latents/*.npy"))

@@ -102,7 +102,7 @@ def test_rerun_gets_past_videos_that_are_too_large(
     def fail_on_the_first_ten(rgb: Any) -> Any:
         return run_out_of_memory(rgb) if rgb[0, 0, 0] < 60 else colour.mean_and_size(rgb)
 
-    with pytest.raises(VideoFeaturesError, match="a rerun continues after them"):
+    with pytest.raises(VideoFeaturesError, match="a rerun tries the rest"):
         list(start(videos, tmp_path / "out", monkeypatch, preprocess=fail_on_the_first_ten))
     again = start(videos, tmp_path / "out", monkeypatch, preprocess=fail_on_the_first_ten)
     assert [outcome.status for outcome in again] == ["failed"] * 10 + ["done"] * 10

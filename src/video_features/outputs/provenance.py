@@ -43,7 +43,6 @@ RECORDED_LIBRARIES = (
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
-    "has_time_axis",
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
@@ -269,8 +268,6 @@ class SourceMetadata:
             after the videos and the outputs were moved together.
         former_paths: Where the source was before it was moved or renamed, oldest first.
         columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
-        has_time_axis: False if a `VideoModel` returned one result without times, to which axis 0 was added.
-            None for other models, and in legacy metadata.
     """
 
     path: str
@@ -294,7 +291,6 @@ class SourceMetadata:
     relative_path: str | None = None
     former_paths: list[str] | None = None
     columns: dict[str, str] | None = None
-    has_time_axis: bool | None = None
 
     @property
     def is_local(self) -> bool:

@@ -151,21 +151,13 @@ def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
             videos[output.name][output.feature] = output
-    # A feature keeps its time axis if any video's output has that axis, so that all files get the same layout. Outputs
-    # of older releases do not record this, and always have a time axis.
-    timed_features = frozenset(
-        feature
-        for outputs in videos.values()
-        for feature, output in outputs.items()
-        if output.metadata_json["source"].get("has_time_axis", True)
-    )
     files: list[_VideoFile | _SharedFile] = []
     for file in recipe.files:
         parts = {}
         for video, outputs in sorted(videos.items()):
             if file.features <= outputs.keys():
                 inputs = {name: outputs[name] for name in sorted(file.features)}
-                parts[video] = _VideoFile(file, root / recipe.name, video, inputs, timed_features)
+                parts[video] = _VideoFile(file, root / recipe.name, video, inputs)
         if file.is_shared and parts:
             files.append(_SharedFile(file, root / recipe.name, parts))
         else:
@@ -198,7 +190,6 @@ class _VideoFile:
     folder: Path
     video: str
     outputs: Mapping[str, SavedOutput]  # by feature
-    timed_features: frozenset[str] = frozenset()  # see `BenchmarkArray.omits_time_axis`
 
     @property
     def name(self) -> str:
@@ -235,13 +226,13 @@ class _VideoFile:
         for name, array in self.file.arrays.items():
             if array.full_steps or array.transposed:
                 inputs += f" {name} {array.full_steps} {array.transposed}"
-            if array.omits_time_axis(self.timed_features):
+            if not array.time_axis:
                 inputs += f" {name} without time"
         return short_hash(inputs)
 
     def build_arrays(self) -> dict[str, Array]:
         features = {name: output.load() for name, output in self.outputs.items()}
-        return {name: _build_array(array, features, self.timed_features) for name, array in self.file.arrays.items()}
+        return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
 
     def is_complete(self, written: BenchmarkIndex) -> bool:
         """Return True if there is nothing to write and nothing to remove."""
@@ -374,14 +365,14 @@ def _ends_with_partial_step(features: Features) -> bool:
     return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - STEP_TOLERANCE_SECONDS)
 
 
-def _build_array(spec: BenchmarkArray, features: Mapping[str, Features], timed_features: frozenset[str]) -> Array:
+def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Array:
     """Assemble one array of a file from a video's outputs, by feature."""
     parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
     array = np.concatenate([part[:, None] if part.ndim == 1 else part for part in parts], axis=-1)
     # Integers keep their own dtype if the recipe's dtype cannot hold them exactly.
     if all(part.dtype.kind == "f" or np.can_cast(part.dtype, spec.dtype) for part in parts):
         array = array.astype(spec.dtype)
-    if spec.omits_time_axis(timed_features):
+    if not spec.time_axis:
         return array.reshape(parts[0].shape[1:]) if len(parts) == 1 else array[0]  # a single number stays a scalar
     if spec.full_steps and any(_ends_with_partial_step(features[feature]) for feature, _ in spec.outputs):
         array = array[:-1]

@@ -72,7 +72,6 @@ class ResultBuilder:
         predictions: dict[str, list[Prediction]] | None = None,
         languages: list[str] | None = None,
         cell_hashes: dict[str, str] | None = None,
-        has_time_axis: bool | None = None,
     ) -> Features:
         """Return the features with their metadata and the source's warnings. Most arguments are fields of `Features`.
 
@@ -81,11 +80,9 @@ class ResultBuilder:
             fps: By default, the frame rate of the source, or the sample rate of an audio file.
             languages: The spoken languages, most frequent first.
             cell_hashes: The hash of each cell of the input table that the model has read, by column.
-            has_time_axis: See `SourceMetadata`.
         """
         assert self._source_metadata is not None
         source = replace(self._source_metadata, languages=languages or None, columns=cell_hashes or None)
-        source = replace(source, has_time_axis=has_time_axis)
         if fps is None:
             fps = float(source.fps or source.sample_rate or math.nan)
         shapes = {key: list(array.shape) for key, array in values.items()}

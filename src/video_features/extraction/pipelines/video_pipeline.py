@@ -191,7 +191,6 @@ class VideoPipeline(Pipeline):
             scales=scales,
             cell_hashes=self._columns.hash_read_cells(self._source.identity),
             texts=self._list_texts(parts) if steps.texts is None else steps.texts,
-            has_time_axis=steps.has_own_times or self._segmentation is not None,
         )
 
     def _list_texts(self, parts: list[ComputedSteps]) -> list[str] | None:

@@ -31,14 +31,12 @@ class ComputedSteps:
     """N time steps: arrays (N, …) by key, and their times (N,).
 
     Attributes:
-        has_own_times: False if `compute` returned no times, so that axis 0 was added to its arrays.
     """
 
     values: dict[str, Array]
     start_seconds: Array
     end_seconds: Array
     texts: list[str] | None = None
-    has_own_times: bool = True
 
     @classmethod
     def from_result(cls, result: object, name: str, start_seconds: float, end_seconds: float) -> ComputedSteps:
@@ -62,7 +60,7 @@ class ComputedSteps:
             steps._check_times()
         else:
             one_step = {key: array[None] for key, array in values.items()}
-            steps = cls(one_step, np.array([start_seconds]), np.array([end_seconds]), texts, has_own_times=False)
+            steps = cls(one_step, np.array([start_seconds]), np.array([end_seconds]), texts)
         steps._check_texts()
         return steps
 
@@ -110,7 +108,6 @@ class ComputedSteps:
             np.concatenate([part.start_seconds for part in parts]),
             np.concatenate([part.end_seconds for part in parts]),
             texts=None if first.texts is None else texts,
-            has_own_times=any(part.has_own_times for part in parts),
         )
 
     def check_not_all_nan(self) -> None:

@@ -91,9 +91,7 @@ class RunHealth:
             )
             self._stop_error = UnexpectedError(
                 Message("{}, with every worker ({})", what, describe_cause(outcome)),
-                hints=[]
-                if self._run_log is None
-                else ["if only these videos are at fault, a rerun continues after them"],
+                hints=[] if self._run_log is None else ["if only these videos are at fault, a rerun tries the rest"],
             )
 
     def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from string import Formatter
@@ -35,6 +35,7 @@ class BenchmarkArray:
         cycled: Whether to repeat a short video's features from the start.
         full_steps: Whether to drop the last time step if it is shorter than the one before. `shape` still counts it.
         transposed: Whether time is the last axis: (N, …, D) → (…, D, N).
+        time_axis: False removes the axis of a video's only time step: (1, …, D) → (…, D).
     """
 
     of: tuple[str, ...]
@@ -46,6 +47,7 @@ class BenchmarkArray:
     # The repr is used to recognize up-to-date files, so these newer fields must not change it.
     full_steps: bool = field(default=False, repr=False)
     transposed: bool = field(default=False, repr=False)
+    time_axis: bool = field(default=True, repr=False)
 
     def __post_init__(self) -> None:
         check_choices(self)
@@ -53,6 +55,9 @@ class BenchmarkArray:
             raise SettingsError(f"rows must be at least 1, got {self.rows}")
         if self.rows is not None and self.full_steps:
             raise SettingsError("rows and full_steps both set the length", hints=["give only one of them"])
+        for name in ("crops", "vectors", "rows", "full_steps", "transposed"):
+            if getattr(self, name) and not self.time_axis:
+                raise SettingsError(f"{name} cannot be combined with time_axis: false", hints=["remove one of them"])
         if min(self.crops, default=0) < 0:
             raise SettingsError(f"crops must be indices from 0, got {list(self.crops)}")
 
@@ -71,24 +76,21 @@ class BenchmarkArray:
         parts = [name.partition(".") for name in self.of]
         return [(feature, key or feature) for feature, _, key in parts]
 
-    def omits_time_axis(self, timed_features: Collection[str]) -> bool:
-        """Return whether the array is saved as a `VideoModel` returned it, without the axis of its one time step.
-
-        `timed_features` are the features that do have time steps. An option that works on the time axis keeps the axis.
-        """
-        uses_time_axis = self.vectors or self.transposed or self.full_steps or self.rows is not None
-        return not uses_time_axis and all(feature not in timed_features for feature, _ in self.outputs)
-
     def shape(self, shapes: Mapping[str, Mapping[str, tuple[int, ...]]]) -> tuple[int, ...]:
         """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit."""
         for feature, key in self.outputs:
             if key not in shapes[feature]:
                 raise ValueError(f"{feature} has no output {key}, only {', '.join(shapes[feature])}")
-        parts = [shapes[feature][key] for feature, key in self.outputs]
-        parts = [(*part, 1) if len(part) == 1 else part for part in parts]  # scalars become a column
+        stored = [shapes[feature][key] for feature, key in self.outputs]
+        parts = [(*part, 1) if len(part) == 1 else part for part in stored]  # scalars become a column
         if len({part[:-1] for part in parts}) > 1:
             raise ValueError(f"{' and '.join(self.of)} cannot be joined: their shapes are {', '.join(map(str, parts))}")
         count, *middle, _ = parts[0]
+        width = sum(part[-1] for part in parts)
+        if not self.time_axis:
+            if count != 1:
+                raise ValueError(f"time_axis: false needs exactly one time step, but {self.of[0]} has {count}")
+            return stored[0][1:] if len(stored) == 1 else (*middle, width)
         if self.crops:
             middle = [len(self.crops), *middle[1:]]
         if self.vectors:
@@ -96,7 +98,7 @@ class BenchmarkArray:
             middle = []
         if self.rows is not None and count < (1 if self.cycled else self.rows):
             raise ValueError(f"{count} rows of {self.of[0]}, and the benchmark needs {self.rows}")
-        length, width = self.rows or count, sum(part[-1] for part in parts)
+        length = self.rows or count
         return (*middle, width, length) if self.transposed else (length, *middle, width)
 
 
@@ -135,10 +137,18 @@ class BenchmarkFile:
         for name in RESERVED_ARRAY_NAMES.get(PurePath(self.path).suffix, ()):
             if name in self.arrays:
                 raise SettingsError(f"{self.path}: an array in it cannot have the name {name}; give it another")
-        if self.has_crops and any(array.vectors for array in self.arrays.values()):
-            raise SettingsError(f"{self.path}: vectors flattens the crops, so {{crop}} cannot be in the path")
-        if self.has_crops and any(array.transposed for array in self.arrays.values()):
-            raise SettingsError(f"{self.path}: transposed cannot be combined with {{crop}} in the path")
+        if self.has_crops:
+            self._check_crop_axis()
+
+    def _check_crop_axis(self) -> None:
+        """A file per crop takes the crops from axis 1, so no option may move that axis."""
+        for array in self.arrays.values():
+            if array.vectors:
+                raise SettingsError(f"{self.path}: vectors flattens the crops, so {{crop}} cannot be in the path")
+            if array.transposed:
+                raise SettingsError(f"{self.path}: transposed cannot be combined with {{crop}} in the path")
+            if not array.time_axis:
+                raise SettingsError(f"{self.path}: time_axis: false cannot be combined with {{crop}} in the path")
 
     def _check_shared_names(self) -> None:
         if "{" in self.path:
