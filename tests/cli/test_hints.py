@@ -30,13 +30,14 @@ from video_features.cli.runs.extract import extract
 from video_features.models import registry
 
 SOURCE = Path(video_features.__file__).parent
+COMMAND_FOLDERS = ("cli", "cli/analysis", "cli/resources", "cli/runs")
 # The commands that show the messages of a module of `cli`, by the start of its path. The first match counts.
 OWNERS = {
-    "cli/embed_text": "embed-text",
-    "cli/export": "convert push",
+    "cli/analysis/embed_text": "embed-text",
+    "cli/runs/export": "convert push",
     "cli/main": "view",
-    "cli/config": "extract config",
-    **{f"cli/{name}": name for name in cli.commands if name != "config"},
+    "cli/runs/config": "extract config",
+    **{f"{folder}/{name}": name for folder in COMMAND_FOLDERS for name in cli.commands if name != "config"},
     "cli/": "extract",
 }
 OPTION = re.compile(r"(?<![\w-])(?:--[a-z][a-z0-9-]*|-[or]\b)")

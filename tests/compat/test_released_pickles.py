@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from support.platforms import IS_WINDOWS
-from video_features import Features, MediaError, Outcome, OutputError, Video
+from video_features import Features, MediaError, Outcome, OutputError, Video, open_index
 from video_features._compat.pickles import _list_features
 
 FOLDER = Path(__file__).parents[1] / "golden" / "released_pickles"
@@ -67,3 +67,16 @@ def test_lazy_features_report_missing_files(memory):
     memory.rm("/released/numpy/timm/tf_efficientnet_lite0/noise_timm.json")
     with pytest.raises(OutputError, match="no longer"):
         load_results("99bda59")["lazy"]["numpy skipped"].values["timm"]
+
+
+@pytest.mark.parametrize("is_grouped", [False, True])
+def test_index_with_the_attributes_of_dc0eea8_loads(memory, is_grouped):
+    index = open_index("memory://released/numpy")
+    state = vars(index.listing)
+    if is_grouped:
+        state["all_videos"] = index.listing.group_all()
+    del state["_all_videos"], state["_unchosen"], state["_other_settings"]
+
+    restored = pickle.loads(pickle.dumps(index))
+    assert {video.name for video in restored.videos} == {"noise", "other"}
+    np.testing.assert_allclose(restored.load("noise").embeddings, load_results("99bda59")["expected"], atol=1e-2)

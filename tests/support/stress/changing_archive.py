@@ -441,7 +441,7 @@ def check_sequence(
         return colour.mean_and_size(rgb)
 
     colour.change_stream(monkeypatch, preprocess=preprocess)
-    for module in ("runner.scheduler", "storage.claims"):
+    for module in ("runner.scheduler", "storage.locks.claims"):
         monkeypatch.setattr(f"video_features.{module}.POLL_SECONDS", 0.01)
     monkeypatch.setattr("video_features.outputs.readers.caching.catalog.MIN_LOCAL_OUTPUTS", 0)
     if is_limited:
