@@ -102,8 +102,14 @@ class GuessedMap:
     def describe(self, model_name: str, input_shape: Sequence[int]) -> Message:
         """Return the warning, with the values of `modules` that confirm or change the guess."""
         reason = "has no single map that is plainly pooled" if self.is_ambiguous else "declares no feature map"
-        template = "{} {}, so {pool} takes {}, which has the shape {} for the input {}"
-        cause = Message(template, model_name, reason, self.place, tuple(self.shape), (1, *input_shape))
+        cause = Message(
+            "{} {}, so {pool} takes {}, which has the shape {} for the input {}",
+            model_name,
+            reason,
+            self.place,
+            tuple(self.shape),
+            (1, *input_shape),
+        )
         hints = []
         if self.module is None:
             hints.append(

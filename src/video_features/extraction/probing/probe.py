@@ -330,11 +330,13 @@ class ModelProbe(ABC, Generic[Details]):
 
         release_memory(self.choose_device())
         self.findings = ProbeFindings(warnings=self.findings.warnings)
-        template = (
+        warning = Message(
             "{} is checked on its first real inputs, which may not reveal a state, and runs in plain PyTorch, "
-            "as generated inputs failed: {}"
+            "as generated inputs failed: {}",
+            self.stream.model,
+            failures[0],
         )
-        self.warn_once(Message(template, self.stream.model, failures[0]))
+        self.warn_once(warning)
 
     def _probe_test_size(self, first_item: Array) -> None:
         def measure() -> ProbeResult[Details]:
