@@ -47,6 +47,7 @@ def legacy_keywords(
         def call(*arguments: Any, **keywords: Any) -> Any:
             if legacy_names.isdisjoint(keywords):
                 return function(*arguments, **keywords)
+            # The wrapper makes error messages use the caller's spelling of each keyword.
             return names_keywords_as_written(call_renamed, renamed)(*arguments, **keywords)
 
         vars(call)["__signature__"] = extend_signature(inspect.signature(function), renamed, defaults)
@@ -76,6 +77,7 @@ def legacy_fields(
     rename = _rename_listed_fields if lists_released_names else rename_keywords
 
     def wrap_constructor(owner: Any) -> None:
+        # Replace the `__init__` of the class `owner` with a version that also accepts the legacy keywords.
         original = owner.__init__
 
         @functools.wraps(original)
@@ -87,7 +89,7 @@ def legacy_fields(
             else:
                 _import_adapter(adapter)(original, self, *arguments, **rename(keywords, renamed))
 
-        vars(construct)["is_adapted"] = True
+        vars(construct)["is_adapted"] = True  # so that it is not wrapped twice
         owner.__init__ = construct
 
     def create(owner: Any, *arguments: Any, **keywords: Any) -> Any:
@@ -206,5 +208,6 @@ def extend_signature(
         added_keywords[name] = Parameter(name, Parameter.KEYWORD_ONLY, default=value)
     ordered = sorted((parameters | added_keywords).values(), key=lambda parameter: parameter.kind)
     extended = _SignatureWithAliases(ordered, return_annotation=signature.return_annotation)
+    # Keep the signature without legacy names, even if `signature` has been extended before.
     extended.current = getattr(signature, "current", None) or signature
     return extended

@@ -133,7 +133,10 @@ class RootGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command that the first argument names. A feature, a model or a path there implies `extract`."""
         name = args[0]
+        # `resilient_parsing` is set during shell completion. `running_command` lets messages name the command's
+        # options.
         if name in self.commands and not ctx.resilient_parsing:
             ctx.with_resource(running_command(get_command_options(self.commands[name], args)))
         if name in self.commands or ctx.resilient_parsing:

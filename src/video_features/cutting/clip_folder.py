@@ -95,6 +95,7 @@ class ClipFolder:
         self._guard = guard
         self._journal = Journal(path / JOURNAL_NAME, FileEntry)
         self._metadata: FileEntry | None = None
+        # The journal lists every version of each file that `cut` has written. Keep the latest that matches the disk.
         for name, versions in self._journal.read().items():
             if Path(name).name != name:  # ignore an entry that points outside the folder
                 continue
@@ -147,6 +148,7 @@ class ClipFolder:
                 and not is_remote(old_path)
                 and not (os.path.lexists(old_path) or source_exists(old_path))
             ):
+                # `origin` is [source path, start, end], and `new_paths` has exactly one path.
                 self.clips[key] = replace(entry, origin=[*new_paths, *times])
 
     def move_to_end(self, name: str) -> None:
@@ -159,6 +161,7 @@ class ClipFolder:
         """Update metadata.csv, and drop the outdated lines of the journal."""
         content = _render_metadata(self.clips.values())
         is_outdated = self._metadata is None or self._metadata.sha256 != hashlib.sha256(content).hexdigest()
+        # `_metadata` is the journal's entry for the existing metadata.csv. Without clips, no new file is created.
         if is_outdated and (self.clips or self._metadata):
             with translate_write_errors(self.path / METADATA_NAME):
                 temporary = self.create_temporary_path()

@@ -64,18 +64,18 @@ class TranscodingPass:
     def _cut_until_gap(self) -> Iterator[CutResult]:
         """Seek to the next clip and encode clips from there, until a gap between clips is long enough to seek over."""
         with closing(self._reader.read_from(self._waiting[0].segment.start)) as frames:
-            first = self._waiting[0]
+            seek_target = self._waiting[0]
             for frame in frames:
                 raise_if_stopped()
                 self._start_clips(frame)
                 for task in list(self._active):
                     yield from self._advance(task, frame)
                 self._on_progress(float(sum(encoder.seconds for encoder in self._active.values())))
-                if not self._active and not self._is_next_near(first, frame.end_seconds):
+                if not self._active and not self._is_next_near(seek_target, frame.end_seconds):
                     return
         for task in list(self._active):  # the video is over
             yield from self._advance(task, None)
-        while self._waiting:
+        while self._waiting:  # these clips start after the last frame, but each still needs a result
             task = self._waiting.popleft()
             self._active[task] = self._create_encoder(task)
             yield from self._advance(task, None)
@@ -95,6 +95,7 @@ class TranscodingPass:
         while self._waiting:
             start = self._waiting[0].segment.start
             # `start == frame.seconds` covers a frame of zero duration, which occurs if two frames share a timestamp.
+            # A clip that starts at 0 begins with the first frame, whatever that frame's timestamp.
             is_reached = start < frame.end_seconds or start in (0, frame.seconds)
             if not is_reached:
                 return
@@ -102,7 +103,7 @@ class TranscodingPass:
             if len(self._active) < MAX_OPEN_ENCODERS:
                 self._active[task] = self._create_encoder(task)
             else:
-                self.deferred.append(task)
+                self.deferred.append(task)  # left for another decoding pass
 
     def _advance(self, task: ClipTask, frame: Frame | None) -> Iterator[CutResult]:
         """Encode a frame into a clip, and yield the result if the clip is finished or fails. None ends the input."""

@@ -125,6 +125,10 @@ class StreamOutputSpec(OutputSpec):
     """Outputs whose keys, shapes and windows are declared by the extractor's streams."""
 
     def estimate_sampling(self, source: MediaSource, segmenting_outputs: Mapping[str, Features]) -> SamplingEstimate:
+        """Estimate from the source's header how many frames or audio samples would be used.
+
+        `segmenting_outputs` has the video's saved `shots` and `speech` outputs, by feature, if there are any.
+        """
         extractor = self._extractor
         sampler = extractor.sampler(source)
         segments, _ = get_segmentation_settings(extractor.settings)
@@ -136,7 +140,7 @@ class StreamOutputSpec(OutputSpec):
         if segmentation is not None:
             samplers = [segmentation.create_sampler(segment) for segment in segmentation.segments]
         counts = [segment_sampler.expected_count() for segment_sampler in samplers]
-        saved = segmenting_outputs.get(extractor.feature)
+        saved = segmenting_outputs.get(extractor.feature)  # only if this extractor is `shots` or `speech` itself
         estimate = SamplingEstimate(
             sampler,
             segments=list(zip(samplers, counts, strict=True)),
@@ -148,9 +152,10 @@ class StreamOutputSpec(OutputSpec):
         return replace(estimate, audio_seconds=sum(counts) / extractor.audio.rate)
 
     def predict_shapes(self, estimate: SamplingEstimate, first_frames: FirstFrames) -> Shapes:
+        """Return the shape of each output array. Raises MediaError or SettingsError if extraction would fail."""
         extractor = self._extractor
         sampler = estimate.sampler
-        counts = [count for _, count in estimate.segments]
+        counts = [count for _, count in estimate.segments]  # frames or audio samples per segment
         if sum(counts) == 0:
             sampler.check_start(sampler.track.end_seconds)
         if counts:  # a video without speech has no sentences
@@ -179,11 +184,13 @@ class StreamOutputSpec(OutputSpec):
         return {output.key: output.crops for output in list_outputs(self._extractor.streams)}
 
     def find_mismatch(self, stored: Features, open_source: SourceOpener) -> str | None:
+        """Describe how stored arrays differ from this run's in keys, shapes, frame rate or length, or return None."""
         extractor = self._extractor
         for output in list_outputs(extractor.streams):
             if output.key not in stored.values:
                 return f"there is no {output.key}"
             shape = stored.shapes[output.key][1:]
+            # A callable shape depends on the frame size, and is not compared.
             if not callable(output.output_shape) and shape != output.output_shape:
                 return f"the embeddings of {output.key} have shape {shape}, and this run gives {output.output_shape}"
         with open_source() as source:

@@ -360,11 +360,13 @@ class Stream:
 
     def count_embeddings(self, items: int) -> int:
         """Return the number of embeddings for this many frames or audio windows. With `join`, it is a lower bound."""
-        if self.join is not None:
+        if self.join is not None:  # the time steps depend on the model's outputs
             return min(items, 1)
+        # With tail="cycle", this many leftover frames are repeated until they fill one more window.
         cycled = self.cycled(items)
         if cycled:
             items += self.frames_per_embedding - cycled
+        # The outputs of each stream are the items of the next, as optical flow is for I3D.
         for stream in self.chain():
             if stream.steps is None:
                 items = stream.window.rows(items)
@@ -405,7 +407,11 @@ def is_unit_length(stream: Stream, key: str) -> bool:
 
 
 def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
-    """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately."""
+    """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately.
+
+    A stream with several outputs, such as layers, flattens and concatenates them along the last axis. `vf_parts` has
+    their original shapes.
+    """
     if not stream.vf_parts:
         return {stream.key: values}
     arrays = {}
@@ -483,7 +489,7 @@ def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, 
         return sampler.min_samples(items, padded=padded)
 
     hints = [sampler.rate_hint] if sampler.rate_hint else []
-    if count >= min_count(padded=True):
+    if count >= min_count(padded=True):  # padding alone would be enough
         hints = [sampler.padding_hint]
     if count:
         hints += suggest_total(feature, streams, sampler)

@@ -57,9 +57,10 @@ def _find_similar_file(path: Path) -> Path | None:
         stem = Path(name).stem
         if re.findall(r"\d+", stem) == digits:
             by_stem.setdefault(stem.casefold(), []).append(name)
-    for close in difflib.get_close_matches(path.stem.casefold(), by_stem, cutoff=MIN_SIMILARITY):
-        matches = [name for name in by_stem[close] if _may_replace(Path(name).suffix, path.suffix)]
+    for similar_stem in difflib.get_close_matches(path.stem.casefold(), by_stem, cutoff=MIN_SIMILARITY):
+        matches = [name for name in by_stem[similar_stem] if _may_replace(Path(name).suffix, path.suffix)]
         if matches:
+            # Prefer a file with the same extension, and then the first in alphabetical order.
             return path.with_name(min(matches, key=lambda name: (not name.endswith(path.suffix), name)))
     return None
 

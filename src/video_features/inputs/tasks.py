@@ -116,6 +116,7 @@ class Task:
             version = path.read_version()
             if self.fingerprint.is_same_file(path, version):
                 return self
+            # Another file with the same size and mtime has taken its place. `packed` is set for archive members.
             if self.packed is None and is_unchanged(self.identity, version):
                 return replace(self, identity=self.identity.with_version(version), former_paths=())
         try:
@@ -294,17 +295,18 @@ def _name_tasks(
 ) -> Iterator[Task]:
     """Give the tasks their final names. `by_name` collects the names in use; a task with a clashing name fails."""
     for task in tasks:
-        detector.check(task.packed)
+        detector.check(task.packed)  # warns if a folder of frames is split across archives
         if choose_name is not None:
             task = choose_name(task)
         name_owner = task.video
         if by_name is not None and task.error is None:
             name_owner = by_name.setdefault(task.name, task.video)
         if name_owner is not task.video:
-            if _is_duplicate(task, name_owner):
+            if _is_duplicate(task, name_owner):  # the same video is listed twice
                 continue
             task = _with_name_clash(task, name_owner, "its outputs would have the same names as those")
         elif by_name and task.name:
+            # Different names can share a file too: both `v` and `v_end` write `v_end_timestamps_ms.npy`.
             clashing = [by_name[name] for name in get_colliding_names(task.name) if name in by_name]
             if clashing:
                 task = _with_name_clash(task, clashing[0], "one of its outputs would have the same name as one")
@@ -336,6 +338,10 @@ def _create_tasks(
 def _create_task(
     index: int, video: Video, run: RunSettings, folders: Sequence[Location], addresses: LocalAddresses
 ) -> Task:
+    """Identify a video and derive its output name. An error is stored in the task instead of being raised.
+
+    `folders` are the run's input folders. Symlinks inside them are not resolved in the video's saved path.
+    """
     try:
         identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
         if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames
@@ -372,6 +378,7 @@ def list_member_names(video: Video, identity: Identity) -> list[str]:
     member = identity.resolved
     assert isinstance(member, ArchiveMember)
     path = PurePosixPath(member.name)
+    # A series of images is named after its folder, so that folder must not appear twice.
     folder = path.parent.parent if is_series_path(member.name) else path.parent
     name = (folder / video.named(identity.name)).as_posix()
     qualified = f"{strip_archive_suffix(member.archive_name).lstrip('.') or '_'}/{name}"
@@ -398,6 +405,7 @@ def _is_duplicate(task: Task, other: Video) -> bool:
 
 
 def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
+    """Return a failed task, because the video `first` has taken its output name. `clash` starts the error message."""
     if task.video.is_in_memory:
         error = OutputError(f"{clash} of a previous video", hints=["pass a dictionary of unique names and videos"])
         return Task(task.video, task.index, "", error=error)

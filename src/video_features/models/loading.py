@@ -132,9 +132,10 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
 
     if not isinstance(feature, CustomFeature):
         return probe_outputs(extractor)
+    # Probing runs the user's code, which may modify its own lists and dicts. The hashes must ignore these changes.
     with noting_writes(feature.identity.containers):
         extractor = probe_outputs(tie_to_code(extractor, feature))
-    tie_to_results(extractor, feature)
+    tie_to_results(extractor, feature)  # stores the model's results on test inputs in the streams
     return track_model(apply_added_settings(extractor), feature)
 
 
@@ -174,6 +175,7 @@ def load_extractor(
     """
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
+    # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.
     reports_colors = extractor.vf_color_notice is not None
     recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
     extras = (reports_colors, recipe, tuple(sorted(given)))
@@ -194,6 +196,8 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
             hints=["call extractor.extract for each video"],
         )
     extractor.ensure_loaded()
+    # `restore` is a partial of `restore_extractor`. The fields of `LoadArguments` are split between its arguments and
+    # the tuple from `_pickle_settings`.
     feature, pickled_settings, *extras = loader.restore.args
     _name, _values, _device, *arguments = pickle.loads(pickled_settings)
     return LoadArguments(feature, *arguments, *extras)
@@ -286,15 +290,15 @@ def add_segmenting_features(
     """
     features = dict(features)
     added = {}
-    present = {name: (feature_by_name or {}).get(name, name) for name in features}
-    for key, feature in present.items():
+    feature_by_key = {segmenter: (feature_by_name or {}).get(segmenter, segmenter) for segmenter in features}
+    for key, feature in feature_by_key.items():
         # segments=sentences reaches every feature of the run, but `speech` cannot be split by its own sentences.
         if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
-        name = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
-        if name is not None and name not in present.values() and name not in added:
-            added[name] = _derive_settings(name, settings, root)
+        segmenter = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
+        if segmenter is not None and segmenter not in feature_by_key.values() and segmenter not in added:
+            added[segmenter] = _derive_settings(segmenter, settings, root)
     return added | features
 
 
@@ -351,6 +355,7 @@ def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
 
     extractors = build_extractors(features, predict=show_pred, feature_by_name=feature_by_name, device=device)
     extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
+    # `restore` is what the extractor is pickled as, and `load` runs on its first use.
     restore = partial(restore_extractor, feature, pickled_settings, *extras)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
     return extractor.with_loader(Loader(restore, load))
@@ -377,21 +382,21 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
     inherited = {name: getattr(consumer, name) for name in INHERITED_SETTINGS[feature] if hasattr(consumer, name)}
     provenance = _find_saved_provenance(feature, root)
-    recorded = {} if provenance is None else _restore_settings(provenance, settings_class)
-    if feature == SHOTS and recorded:
+    saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
+    if feature == SHOTS and saved_settings:
         # Outputs omit `decoder` if it was "cpu". Restore it, or the consumer's decoder would be inherited.
-        recorded.setdefault("decoder", "cpu")
+        saved_settings.setdefault("decoder", "cpu")
     if feature == SHOTS and isinstance(consumer, VisualSettings):
-        names = sorted(list_settings(Group.RENDERING, Group.REGION))
-        rendering = {name: get_shared(consumer, name) for name in names}
-        if not recorded:  # no shots are saved yet, so detect them in the frames that the consumer sees
+        rendering_names = sorted(list_settings(Group.RENDERING, Group.REGION))
+        rendering = {name: get_shared(consumer, name) for name in rendering_names}
+        if not saved_settings:  # no shots are saved yet, so detect them in the frames that the consumer sees
             inherited |= rendering
         elif root:
-            _warn_if_shots_ignore(rendering, recorded, root)
+            _warn_if_shots_ignore(rendering, saved_settings, root)
     # The segments must come from the stream that the consumer reads, even if the saved ones came from another stream.
-    for stream in inherited.keys() & {"video_stream", "audio_stream"}:
-        recorded.pop(stream, None)
-    return settings_class(**(inherited | recorded))
+    for stream_setting in inherited.keys() & {"video_stream", "audio_stream"}:
+        saved_settings.pop(stream_setting, None)
+    return settings_class(**(inherited | saved_settings))
 
 
 def _warn_if_shots_ignore(rendering: Mapping[str, Any], recorded: Mapping[str, Any], root: Location) -> None:

@@ -112,6 +112,7 @@ class FileSink:
         return FileStaging(new_path, stream_to_files=self._format.is_npy, with_preview=extras.preview)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
+        """Write a video's arrays and sidecar to temporary files, and then publish them in place of any old output."""
         assert isinstance(staging, FileStaging)
         streamed = features.values.files if isinstance(features.values, LazyArrays) else {}  # already on disk
         arrays = {key: array for key, array in features.arrays().items() if key not in streamed}
@@ -190,6 +191,7 @@ class FileSink:
         return arrays
 
     def is_intact(self, output: SavedOutput) -> bool:
+        """Return True for an intact output, and False for an output in another format. Damage raises OutputError."""
         if not isinstance(output, SidecarOutput) or output.format.suffix != self._format.suffix:
             return False
         entry, catalog = output.entry, output.folder.catalog
@@ -217,16 +219,16 @@ class FileSink:
         folder, stem = self._get_folder(name, provenance), name.rpartition("/")[2]
         sidecar = f"{stem}_{provenance.feature}{SIDECAR_SUFFIX}"
         try:
-            key = folder.get_catalog_key(sidecar)
-            entry = read_sidecar(folder, sidecar, key) if key else None
+            catalog_key = folder.get_catalog_key(sidecar)  # 0 if the sidecar is missing or cannot be cached
+            entry = read_sidecar(folder, sidecar, catalog_key) if catalog_key else None
             if entry is None or not self.is_intact(SidecarOutput(entry, folder, self._format)):
                 return None
         except OutputError:  # a later call of `find` reports the error
             return None
         endings = list_array_endings(entry.kind.arrays, provenance.feature, self._format)
-        names = [*(stem + ending for ending in endings), sidecar]
+        file_names = [*(stem + ending for ending in endings), sidecar]
         features = CatalogedFeatures(partial(_load_entry, self.storage, folder.name, entry, self._format), entry)
-        return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, names)))
+        return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, file_names)))
 
     def _get_folder(self, name: str, provenance: Provenance) -> CachedFolder:
         """Return an output's folder. Each model's last folder is cached, because a run proceeds folder by folder."""
@@ -298,7 +300,12 @@ class FileSink:
     def _open(
         self, paths: OutputPaths, metadata: OutputMetadata, extras: ExtraFiles, is_fresh: bool
     ) -> SinkResult | None:
+        """Check an output's files, and return its lazily loaded features. Returns None if it lacks a requested file.
+
+        With `is_fresh`, the output was just written, so it is not checked for damage.
+        """
         names = paths.list_files(metadata, self._format, extras)
+        # `metadata.bytes` lists the files that were written with the sidecar, and their sizes.
         unlisted = (name for name in names if basename(name) not in (metadata.bytes or {}))
         if self.storage.has_fast_size and any(self.storage.size(name) is None for name in unlisted):
             return None  # not damaged: written in another format, or without these extras

@@ -22,6 +22,7 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
         return True
     if not model or not isinstance(selector, str):
         return False
+    # A well-known short name, such as "siglip", matches any model of its feature that has it as a word in its name.
     entry = WELL_KNOWN.get(selector.casefold())
     if entry and entry.feature == feature:
         return entry.name in re.split(r"[^a-z0-9]+", model.casefold())

@@ -61,7 +61,7 @@ def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata
 
 
 def defer_conversions(extractor: Extractor) -> None:
-    """Make a loaded extractor convert its models in a background process, so that its calls never wait."""
+    """Make a loaded extractor convert its models to OpenVINO in a background process, so that its calls never wait."""
     runners = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
         runner = owner.vf_get_host(stream).runner

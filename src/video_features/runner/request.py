@@ -104,6 +104,7 @@ class Request:
         run, settings_by_name = _split_settings(selections, settings, loaded)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
+        # Only the names that are not plain feature names: models such as "siglip", and the user's own models.
         feature_by_name = {
             name: feature
             for name, (feature, _) in selections.items()
@@ -154,8 +155,9 @@ class Request:
         from ..models.loading import build_extractors
 
         run = self.run
-        known = collect_findings([loaded.extractor for loaded in self.loaded.values()])
-        with probe_options(known=known, only_plans=is_dry_run or run.engine == "ray"):
+        # `self.loaded` has the extractors that the user passed from `load`. Reuse their probe results and their models.
+        known_findings = collect_findings([loaded.extractor for loaded in self.loaded.values()])
+        with probe_options(known=known_findings, only_plans=is_dry_run or run.engine == "ray"):
             extractors = build_extractors(
                 self.features,
                 predict=run.show_pred,
@@ -170,6 +172,7 @@ class Request:
         return extractors
 
     def _check_distinct_models(self) -> None:
+        """Raise SettingsError if two of the requested names resolve to the same feature and model."""
         first_names: dict[tuple[str, str | None], str] = {}
         for name, settings in self.features.items():
             model = get_model_name(settings)
@@ -207,13 +210,13 @@ def _apply_recipe(
     recipe_settings = recipe.settings_for(list(features))
     if only_to_run:
         recipe_settings = {name: value for name, value in recipe_settings.items() if name in RUN_SETTING_NAMES}
-    known = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
+    valid_names = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
-        check_setting_name(key, known, f"recipe {settings['recipe']}", see=format_config_command(selections))
+        check_setting_name(key, valid_names, f"recipe {settings['recipe']}", see=format_config_command(selections))
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
-    classes = [family(feature).Settings for feature in features.values()]
-    recipe_settings = _drop_replaced(recipe_settings, settings, prefixes, classes)
+    settings_classes = [family(feature).Settings for feature in features.values()]
+    recipe_settings = _drop_replaced(recipe_settings, settings, prefixes, settings_classes)
     return merge_settings(recipe_settings, settings, prefixes)
 
 
@@ -224,10 +227,12 @@ def _drop_replaced(
     kept = dict(recipe)
     for given_name, value in given.items():
         given_owner, given_setting = split_setting_name(given_name, prefixes)
+        # Only the common settings replace each other. A family's own setting of the same name replaces nothing.
         if value is None or not any(is_shared(cls, given_setting) for cls in classes):
             continue
         for name in recipe:
             owner, setting = split_setting_name(name, prefixes)
+            # The owner is the feature prefix. A given setting without a prefix ("") applies to every feature.
             if setting in list_replaced(given_setting) and given_owner in ("", owner):
                 kept.pop(name, None)
     return kept
@@ -236,15 +241,16 @@ def _drop_replaced(
 def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
     """Raise SettingsError if it is unclear which model `--model` replaces, as in `siglip,dinov2 --model NAME`."""
     model = settings.get("model_name")
-    owners = {
+    with_model_setting = {
         name: selection
         for name, selection in selections.items()
         if get_model_setting(family(selection.feature).Settings)
     }
-    has_shared_feature = len({selection.feature for selection in owners.values()}) < len(owners)
-    if model is not None and has_shared_feature and all(selection.model for selection in owners.values()):
+    # Several names may resolve to one feature, such as hf_image. `selection.model` is set if a name implies a model.
+    has_shared_feature = len({selection.feature for selection in with_model_setting.values()}) < len(with_model_setting)
+    if model is not None and has_shared_feature and all(selection.model for selection in with_model_setting.values()):
         raise SettingsError(
-            Message("{model_name} is ambiguous, because {} each name a model", " and ".join(owners)),
+            Message("{model_name} is ambiguous, because {} each name a model", " and ".join(with_model_setting)),
             hints=[f"write {model} in place of one of them"],
         )
 
@@ -259,8 +265,9 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
     def overrides(given_name: str, base_name: str) -> bool:
         given_owner, given_setting = split_setting_name(given_name, prefixes)
         owner, setting = split_setting_name(base_name, prefixes)
+        # The settings are the same, or one is a part of the other, as `weights.rgb` is of `weights`.
         overlaps = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
-        return overlaps and given_owner in ("", owner)
+        return overlaps and given_owner in ("", owner)  # a setting without a prefix ("") applies to all features
 
     kept = {name: value for name, value in base.items() if not any(overrides(other, name) for other in given)}
     return {**kept, **given}
@@ -306,6 +313,7 @@ def _split_settings(
     run_values = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
     feature_settings = {name: value for name, value in settings.items() if name not in run_values}
     values_by_name, unprefixed = _separate_prefixed(feature_settings, classes)
+    # DEPENDENT_SETTINGS come last, because a feature's other settings decide whether they apply to it.
     for name in sorted(unprefixed, key=lambda name: name in DEPENDENT_SETTINGS):
         owners = _find_owners(name, classes, values_by_name, unprefixed)
         _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
@@ -313,13 +321,13 @@ def _split_settings(
             values_by_name[feature].setdefault(name, unprefixed[name])
     parsed_by_name = {}
     for name, cls in classes.items():
-        if name in loaded:
+        if name in loaded:  # an extractor from `load` keeps its own settings
             unloaded = [other for other in classes if other not in loaded]
             loaded[name].check_settings(name, values_by_name[name], run_names=RUN_SETTING_NAMES, unloaded=unloaded)
             parsed_by_name[name] = loaded[name].settings
             continue
-        see = format_config_command({name: selections[name]})
-        parsed = parse_settings(cls, values_by_name[name], owner=name, extra_names=RUN_SETTING_NAMES, see=see)
+        help_command = format_config_command({name: selections[name]})
+        parsed = parse_settings(cls, values_by_name[name], owner=name, extra_names=RUN_SETTING_NAMES, see=help_command)
         parsed_by_name[name] = keep_given_settings(parsed, values_by_name[name])
     return parse_settings(RunSettings, run_values, owner="the run"), parsed_by_name
 
@@ -353,6 +361,8 @@ def _report_partial_use(
     """Tell the user if a setting without a feature prefix is applied to only some features, its `owners`.
 
     The message is a warning if another feature supports the setting but gets no value for it.
+
+    `classes` has each feature's settings class, and `values` has the settings assigned to each feature so far.
     """
     left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
     unset = [feature for feature in left_out if name not in values[feature]]

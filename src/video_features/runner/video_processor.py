@@ -112,6 +112,7 @@ class WorkerConfig:
             feature_by_name=self.feature_by_name,
             device=device or run.device_names[0],
         )
+        # For a user's model, restore the run's decision on which other versions of its code count as the same model.
         for extractor in extractors:
             if extractor.vf_tracked is not None and extractor.name in self.tracked:
                 linked = self.tracked[extractor.name]
@@ -190,6 +191,7 @@ class VideoProcessor:
         task = task.identify_again()
         video = VideoInProgress(task, self.decider)
         decision = self.decider.look_up(task)
+        # Features with nothing to write, such as finished features, get their outcomes without decoding.
         settled = {name: action for name, action in decision.actions.items() if not action.writes}
         video.outcomes = self.decider.to_outcomes(replace(decision, actions=settled))
         extractors = [extractor for extractor in self.decider.extractors if extractor.name not in video.outcomes]
@@ -242,7 +244,10 @@ class VideoProcessor:
         readable: Sequence[tuple[Extractor, float | None]],
         on_progress: ProgressCallback,
     ) -> None:
-        """Decode the video. Features that need the video's finished shots or sentences get a further decoding pass."""
+        """Decode the video. Features that need the video's finished shots or sentences get a further decoding pass.
+
+        `readable` pairs each extractor with the end of its track, in seconds.
+        """
         start = video.task.video.start_seconds or 0.0
         duration = _get_duration(start, video.task.video.end_seconds, [end for _, end in readable])
         video.duration_seconds = duration
@@ -262,6 +267,7 @@ class VideoProcessor:
         video.passes = planner.passes
         video.get_warnings = source.warnings.texts
         planner.read_first_pass()
+        # The file's hash is needed only if the outputs are saved.
         if self.decider.sink.root is not None:
             self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.finished_seconds, duration))
         for group in planner.iter_segmented_groups():
@@ -296,18 +302,22 @@ class VideoProcessor:
         readable: Sequence[tuple[Extractor, float | None]],
         on_block: Callable[[], object],
     ) -> None:
-        """Hash the file if most of it was just read, while it is still in the page cache."""
-        for extractor, end in readable:
+        """Hash the file if most of it was just read, while it is still in the page cache.
+
+        The hash is stored in the task's fingerprint. `readable` pairs each extractor with the end of its track, in
+        seconds.
+        """
+        for extractor, track_end in readable:
             if extractor.name not in video.pipelines:
                 continue
             segments: Sequence[Segment] = [source.segment] if source.segment else []
             if extractor.table is not None:
                 segments = extractor.table.get_segments(source)
-            seconds = None  # the entire video
+            read_seconds = None  # the entire video
             if segments:
-                seconds = sum(float((segment.end or end or 0) - segment.start) for segment in segments)
+                read_seconds = sum(float((segment.end or track_end or 0) - segment.start) for segment in segments)
             settings = self.decider.provenance[extractor.name].settings
-            if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
+            if reads_most_of_file(settings, source.identity.size_bytes, read_seconds, track_end):
                 video.task.fingerprint.compute_sha256(on_block)
 
     def _create_pipeline(
@@ -437,7 +447,7 @@ class VideoInProgress:
         """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
         feature = self._decider.provenance[name].feature
         pipeline = self.pipelines[name]
-        result = pipeline.finish()
+        result = pipeline.finish()  # the features, or the error that stopped the pipeline
         if isinstance(result, Features):
             try:
                 with timed("writing"):

@@ -60,6 +60,7 @@ def query_gpus() -> list[NvidiaGpu]:
         return []
 
     def query(function: str, *arguments: int) -> int:
+        """Call a driver function that returns an int through its first argument."""
         value = ctypes.c_int()
         getattr(driver, function)(ctypes.byref(value), *arguments)
         return value.value

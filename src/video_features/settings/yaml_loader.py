@@ -110,11 +110,13 @@ def _construct_mapping(loader: StringLoader, node: yaml.MappingNode) -> Iterator
     PyYAML requires a constructor to yield the empty mapping before filling it, to support recursive documents.
     """
     mapping = RawMapping()
+    # A mapping with one entry may be meant as a string, such as the prompt `note: a dog`.
     if len(node.value) == 1:
         start = node.start_mark.pointer
         assert start is not None  # only the C loader has no positions
         buffer = str(node.start_mark.buffer)
         in_braces = buffer[start] == "{"
+        # Without braces, the text ends with the entry's value. `node.value` is a list of (key, value) nodes.
         end = node.end_mark if in_braces else node.value[0][1].end_mark
         mapping.text = _join_lines(buffer[start : end.pointer].strip())
     yield mapping

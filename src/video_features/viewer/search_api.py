@@ -159,6 +159,7 @@ def _similarity_results_payload(
     groups = _group_near_duplicates(islice(ranked, MAX_HITS))
     spans = [hit_payload(best, alike) for best, *alike in groups]
     payload: JsonObject = {"spans": spans}
+    # Some models, such as SigLIP, can convert the similarity to a text into the probability of a match.
     to_probability = queries.load_probability_function(item) if is_by_text else None
     if to_probability:
         for span, (best, *_) in zip(spans, groups, strict=True):
@@ -178,7 +179,8 @@ def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, lis
     starts, ends = get_step_times(features)
     last = int(ends.argmax())
     start, end = float(starts[last]), float(ends[last])
-    if end <= seconds < end + (end - start):
+    is_just_after_last_step = end <= seconds < end + (end - start)  # by less than one step's duration
+    if is_just_after_last_step:
         warning = f"This frame has no embedding, so the query is the last one, from {start:.2f} s to {end:.2f} s."
         middle = (start + end) / 2
         return queries.embed_span_query([features], middle, middle), [warning]

@@ -215,7 +215,11 @@ def _no_storage(storage: StorageRef) -> torch.Tensor:
 
 
 def _build_state_dict(pickled: Any, path: Path, read_storage: Callable[[StorageRef], torch.Tensor]) -> Any:
-    """Unwrap the state dict and build its tensors. Optimizer state is never read."""
+    """Unwrap the state dict and build its tensors. Optimizer state is never read.
+
+    In `pickled`, each tensor is still a `PickledObject` placeholder. A checkpoint that is a single tensor gives that
+    tensor, and any other value that is not a mapping is returned unchanged.
+    """
     pickled = _as_plain_dict(pickled)
     if isinstance(pickled, Mapping):
         pickled = {key: _as_plain_dict(value) for key, value in pickled.items()}

@@ -169,6 +169,7 @@ def read_labels(
         else:
             table = read_segment_table(source, source_fps, video_root, allow_names=True, precut=precut)
             _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
+    # The user has passed both `train/` and `test/` as sources.
     if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
         labels.warnings.append("the folders train and test are pooled; to hold test out, pass only their parent folder")
     _check_labels(labels, label_column)
@@ -223,34 +224,40 @@ def collect_samples(
     overlap: Overlap,
     progress: bool,
 ) -> Samples:
-    """Load the embeddings of the array or layer `key` that have a label, each with its class and its group."""
+    """Load the embeddings of the array or layer `key` that have a label, each with its class and its group.
+
+    Samples of one group stay in the same cross-validation fold. `background` is the class of the time steps that no
+    labeled range covers, and `name` identifies the features in messages.
+    """
     dim = feature_set.get_embedding_dim(get_array_key(feature_set.videos[0], key))
     vectors = [np.zeros((0, dim), np.float32)]
-    classes: list[str] = []
+    sample_labels: list[str] = []
     groups: list[str] = []
-    used: set[tuple[str, LabeledRange]] = set()
+    used_ranges: set[tuple[str, LabeledRange]] = set()
     outputs = [output for output in feature_set.videos if labels.get_ranges(output) and output.count_measured(key)]
     for output in with_progress_bar(outputs, f"reading {name}", progress):
         video = output.source
         ranges = labels.get_ranges(output)
         if per == "video":
             step_vectors = load_steps(output, key, per).vectors
-            covering = [(0, tuple(ranges))]
+            covering = [(0, tuple(ranges))]  # the video is a single step, which all of its ranges cover
         else:
             features = output.load_measured(key)
             step_vectors = read_vectors(output, features, key)
             covering = _find_covering_ranges(features, ranges)
         for _, step_ranges in covering:
-            used.update((video, labeled) for labeled in step_ranges)
-        pairs = _label_steps(covering, background, overlap, video)
-        vectors.append(step_vectors[[step for step, _ in pairs]])
-        classes += [label for _, label in pairs]
-        groups += [labels.groups[video]] * len(pairs)
+            used_ranges.update((video, labeled) for labeled in step_ranges)
+        labeled_steps = _label_steps(covering, background, overlap, video)
+        vectors.append(step_vectors[[step for step, _ in labeled_steps]])
+        sample_labels += [label for _, label in labeled_steps]
+        groups += [labels.groups[video]] * len(labeled_steps)
 
-    warnings = list(_iter_unused_range_warnings(name, outputs, labels, used))
+    warnings = list(_iter_unused_range_warnings(name, outputs, labels, used_ranges))
     warnings += feature_set.describe_unmeasured(key)
     videos = frozenset(output.source for output in outputs)
-    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(classes, str), groups, videos, warnings)
+    return Samples(
+        name, feature_set, key, np.concatenate(vectors), np.array(sample_labels, str), groups, videos, warnings
+    )
 
 
 def _iter_unused_range_warnings(
@@ -318,10 +325,10 @@ def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVide
             labels.add(video, LabeledRange(label))
         if split.lower() == held_out_split:
             labels.held_out.add(video)
-    used = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out_split) if split in splits)
+    used_folders = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out_split) if split in splits)
     for video in labels.index.videos:
         if video not in labels.ranges and _get_subfolders(root, video.path):
-            labels.warnings.append(f"videos outside {used}, such as {video.path}, are treated as unlabeled")
+            labels.warnings.append(f"videos outside {used_folders}, such as {video.path}, are treated as unlabeled")
             break
 
 
@@ -391,7 +398,10 @@ def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, li
 
 
 def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
-    """For each video that is no longer at its recorded path, return the files below `root` with the same content."""
+    """For each video that is no longer at its recorded path, return the files below `root` with the same content.
+
+    A missing video that is not found below `root` gets an empty list.
+    """
     gone = [video for video in videos if video.sources and video.sources[0].is_gone]
     if not gone:
         return {}
@@ -428,27 +438,27 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
     label_column = _find_column(table, label_column, name, "label_column")
     if group_column:
         group_column = _find_column(table, group_column, name, "group")
-    videos = labels.index.match_paths(row.path for row in table)
-    missing = []
+    videos_by_path = labels.index.match_paths(row.path for row in table)
+    unlabeled_cells = []
     for row in table:
         label = _read_cell_as_written(row, label_column)
         group = _read_cell_as_written(row, group_column or "")
         if is_missing_cell(label_column, label):
-            missing.append(label)
+            unlabeled_cells.append(label)
         elif group_column and is_missing_cell(group_column, group):
             raise SettingsError(
                 f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'})",
                 hints=[Hint("fill it in, or omit {group}")],
             )
-        elif not videos[row.path]:
+        elif not videos_by_path[row.path]:
             labels.unmatched.add(display_location(row.path))
         else:
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
-            for video in videos[row.path]:
+            for video in videos_by_path[row.path]:
                 labels.add(video, LabeledRange(label, start, end), group if group_column else None)
-    if missing:
-        labels.warnings.append(_describe_unlabeled_rows(name, label_column, missing))
+    if unlabeled_cells:
+        labels.warnings.append(_describe_unlabeled_rows(name, label_column, unlabeled_cells))
 
 
 def _describe_unlabeled_rows(name: str, label_column: str, cells: Sequence[str]) -> str:
@@ -484,17 +494,17 @@ def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> s
 
 
 def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
-    """Return (step index, labeled ranges that cover the step).
+    """Return a (step index, labeled ranges that cover the step) pair for each time step.
 
-    A long step may be split, and then appears repeatedly.
+    A long step may be split into pieces. Each piece then gets its own pair, with the same step index.
     """
     starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
     lookup = find_steps(features, TimeRanges(starts, ends))
     # For each time step, the labeled ranges that cover it.
     covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]
-    for labeled, part in zip(ranges, lookup.slices(), strict=True):
-        for found in covering[part]:
-            found.append(labeled)
+    for labeled, covered_steps in zip(ranges, lookup.slices(), strict=True):
+        for step_ranges in covering[covered_steps]:
+            step_ranges.append(labeled)
     return list(zip(lookup.steps.tolist(), map(tuple, covering), strict=True))
 
 
@@ -513,17 +523,21 @@ def _label_steps(
 
 
 def _choose_label(ranges: Sequence[LabeledRange], overlap: Overlap, video: str) -> str:
-    """Return the class of a time step that is in all of these ranges. Raises SettingsError if that is ambiguous."""
+    """Return the class of a time step that is in all of these ranges. Raises SettingsError if that is ambiguous.
+
+    With `overlap="combine"`, the labels are joined. With "shortest", the shortest range wins, and a tie is ambiguous.
+    With "refuse", any two different labels are ambiguous.
+    """
     if overlap == "combine":
         return "+".join(sorted({labeled.label for labeled in ranges}))
-    first, *others = sorted(ranges, key=lambda labeled: labeled.seconds)
+    shortest, *others = sorted(ranges, key=lambda labeled: labeled.seconds)
     for other in others:
-        if other.label != first.label and (overlap == "refuse" or other.seconds == first.seconds):
+        if other.label != shortest.label and (overlap == "refuse" or other.seconds == shortest.seconds):
             hints = [Hint("use {overlap} for a class of both", overlap="combine")]
-            if other.seconds > first.seconds:
+            if other.seconds > shortest.seconds:
                 hints.append(Hint("{overlap} to prefer the shorter range", overlap="shortest"))
             raise SettingsError(
-                f"{video}: the labels {first.describe()} and {other.describe()} overlap",
+                f"{video}: the labels {shortest.describe()} and {other.describe()} overlap",
                 hints=[either(*hints)],
             )
-    return first.label
+    return shortest.label

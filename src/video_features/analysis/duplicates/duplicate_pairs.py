@@ -114,14 +114,14 @@ class Duplicates:
         headers = "threshold", "duplicates", "lowest similarities", "duplicate", "original"
         lines = [_describe_totals(self), "", format_full_table(headers, list(_table_rows(self)))]
         _, num_against = self.videos
-        if num_against:
+        if num_against:  # the videos were compared against a second collection
             lines.append(
                 "Either video of a pair may be an excerpt of the other; the similarity refers to the shorter video."
             )
         if self.files:
-            pairs, keep = map(escape_unprintable, self.files)
-            lines.append(f"\n{pairs}: {pluralize(len(self.pairs), 'pair')}")
-            lines.append(f"{keep}: {_describe_kept(self)} to keep, for `extract --from-list`")
+            pairs_file, keep_file = map(escape_unprintable, self.files)
+            lines.append(f"\n{pairs_file}: {pluralize(len(self.pairs), 'pair')}")
+            lines.append(f"{keep_file}: {_describe_kept(self)} to keep, for `extract --from-list`")
         return "\n".join(lines)
 
     def as_json(self) -> dict[str, Any]:

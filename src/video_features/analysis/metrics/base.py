@@ -116,12 +116,16 @@ def bootstrap_margins(metric: Metric, reference: VideoGroups, generated: VideoGr
     """Return the half-width of each value's 95% interval, or raise TooFewSamplesError.
 
     A reference with too few groups, such as a summary file, is held fixed.
+
+    The videos come in groups, which are split into two halves in several ways. Half the difference between the metric
+    of the two halves estimates the standard error of the metric of all videos.
     """
     require_samples(MIN_GROUPS, len(generated))
     splits_reference = metric.is_distance and len(reference) >= MIN_GROUPS
     limit = min(metric.bootstrap_groups, len(generated))
     if splits_reference:
         limit = min(limit, len(reference))
+    # STUDENT_T maps each supported number of groups to its 95% quantile. n groups give n − 1 orthogonal splits.
     num_groups = max(count for count in STUDENT_T if count <= limit)
 
     def score_half(split: int, parity: int) -> MetricValues:

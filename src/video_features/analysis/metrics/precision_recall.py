@@ -26,6 +26,7 @@ class Prdc(Metric):
     size_sensitivity = 0  # depends mostly on the ratio of the sizes
 
     def __call__(self, reference: VideoGroups, generated: VideoGroups) -> MetricValues:
+        """Compute the four metrics from each sample's ball, which extends to the k-th nearest neighbor in its set."""
         real, fake = (concat_samples(side) - self.context.reference_moments.mean for side in (reference, generated))
         require_samples(NEAREST_K + 1, len(real), len(fake))
         real_radii, fake_radii = _squared_radii(real), _squared_radii(fake)

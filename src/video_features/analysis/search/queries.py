@@ -131,22 +131,23 @@ def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str
 
     The model must match `feature`, and be able to embed all queries. Raises SettingsError unless exactly one does.
     """
+    # Each embedding space is a group of outputs with comparable embeddings. `group.first` represents its group.
     spaces = items.list_spaces()
     groups = [group for group in spaces if group.first.output.matches(feature)]
     if not groups:
         raise SettingsError(_explain_missing_embeddings(items.index, spaces, feature))
-    if items.key is not None:
+    if items.key is not None:  # the user has chosen an array, such as a layer
         groups = _keep_with_key(groups, items.key)
-    fitting = groups
+    usable_groups = groups
     if len(groups) > 1:  # with a single model, embedding the query gives a more specific error
-        fitting = [group for group in groups if _can_embed(group.first, queries)]
-    if len(fitting) == 1:
-        items.index.warn_about_other_settings([fitting[0].first.model])
-        _report_searched_array(fitting[0].first, is_default=items.key is None)
-        return fitting[0]
-    if not fitting:
+        usable_groups = [group for group in groups if _can_embed(group.first, queries)]
+    if len(usable_groups) == 1:
+        items.index.warn_about_other_settings([usable_groups[0].first.model])
+        _report_searched_array(usable_groups[0].first, is_default=items.key is None)
+        return usable_groups[0]
+    if not usable_groups:
         raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
-    raise _build_ambiguity_error(items.index.root, fitting)
+    raise _build_ambiguity_error(items.index.root, usable_groups)
 
 
 def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
@@ -190,6 +191,7 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems]) -> Sett
     if len(models) > 1:
         hint = Hint("choose one with {}", name_choices("feature", models))
         return SettingsError(f"{folder} has several features that fit the query", hints=[hint])
+    # One model has several spaces. If their weights and settings (the fingerprint) agree, their shapes must differ.
     first, second, *_ = (space.first for space in spaces)
     if first.output.metadata.provenance.get_fingerprint() == second.output.metadata.provenance.get_fingerprint():
         shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
@@ -258,6 +260,7 @@ def load_probability_function(saved: FeatureItem) -> Callable[[float], float] | 
 
 
 def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
+    """Embed texts with the text encoder of the model that computed `saved`. Returns (texts, D)."""
     from .text_embeddings import TEXT_BATCH_SIZE
 
     encode = _text_encoder(_ModelKey.from_output(saved))
@@ -284,6 +287,7 @@ def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> t
     """
     if not saved.is_visual:
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
+    # Embed the image as a one-frame video, with the settings of `saved` except for those that need a real video.
     settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
     feature = saved.output.feature
     settings = drop_timing_settings(feature, settings)
@@ -301,18 +305,22 @@ def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> t
 
 
 def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
-    """Return the mean of the normalized embeddings that a time range covers, weighted by their duration."""
+    """Return the mean of the normalized embeddings that a time range covers, weighted by their duration.
+
+    `parts` are the outputs of one video, each reduced to the searched array. `start` and `end` are in seconds.
+    """
     time_range = TimeRanges(np.array([start], float), np.array([end], float))
-    sums = []
+    weighted_sums = []
     for features in parts:
-        lookup = find_steps(replace(features, end_seconds=get_step_times(features)[1]), time_range)
-        (covered,) = lookup.slices()
+        step_ends = get_step_times(features)[1]
+        lookup = find_steps(replace(features, end_seconds=step_ends), time_range)
+        (covered,) = lookup.slices()  # one slice per time range
         key = next(iter(features.values))
         steps, weights = lookup.steps[covered], lookup.weights[covered].astype(np.float32)
         for first in range(0, len(steps), CHUNK_ROWS):
             chunk = slice(first, first + CHUNK_ROWS)
-            sums.append(weights[chunk] @ l2_normalize(to_vectors(features, key, steps[chunk])))
-    total = np.sum(sums, axis=0)
+            weighted_sums.append(weights[chunk] @ l2_normalize(to_vectors(features, key, steps[chunk])))
+    total = np.sum(weighted_sums, axis=0)
     if not total.any():
         if start == 0 and end == math.inf:
             raise SettingsError("there are no embeddings, or all of them are zero or NaN")
@@ -327,13 +335,13 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
     end = math.inf if video.end_seconds is None else video.end_seconds
     is_array = video.is_in_memory
     matches = [] if is_array else index.match_paths([video.path])[video.path]
-    label = saved.model
-    found = prefer_entire_videos([match for match in matches if label in match.outputs])
-    if found:
-        outputs = [match.outputs[label] for match in found]
+    model_label = saved.model
+    extracted_matches = prefer_entire_videos([match for match in matches if model_label in match.outputs])
+    if extracted_matches:
+        outputs = [match.outputs[model_label] for match in extracted_matches]
         key = saved.searched_key
-        parts = (select_array(output, output.load(), key) for output in outputs if key in list_keys(output))
-        return embed_span_query(parts, start, end)
+        saved_features = (select_array(output, output.load(), key) for output in outputs if key in list_keys(output))
+        return embed_span_query(saved_features, start, end)
     # If the video has only features of other models, the folder still provides its full path.
     if matches and matches[0].sources and not is_remote(matches[0].path):
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
@@ -342,6 +350,7 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
         raise MissingInputError(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
+    # Nothing is saved, so run the model. It extracts only the time range, so all of its embeddings are averaged.
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved))
     _warn_if_weights_changed(saved)
     return embed_span_query([select_array(saved.output, extractor.extract(video), saved.searched_key)], 0, math.inf)
@@ -433,6 +442,7 @@ def _read_upload(content: bytes, options: ReadOptions) -> tuple[RGB, SourceWarni
 
 
 def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
+    """Return the first frame of an image file, and the reader's warnings. Raises SettingsError for a video."""
     is_known_format = _check_header(path) is not None  # FFmpeg reads more formats, such as HEIC and EXR
     try:
         with open_source(path, fps=1) as source:

@@ -112,6 +112,7 @@ def _is_query_file(storage: Storage, name: str) -> bool:
 
 
 def _read_queries(file: str) -> Iterator[tuple[int, str]]:
+    """Yield (query ID, text) for each line of a JSON Lines file."""
     for number, line in enumerate(read_text_file(file, file).split("\n"), start=1):
         line = line.strip("\ufeff \t")  # concatenated files have byte order marks in the middle
         if not line:
@@ -127,11 +128,13 @@ def _read_queries(file: str) -> Iterator[tuple[int, str]]:
 
 
 def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
+    """Return the extractor's first stream and its text encoder. Raises SettingsError if it has no text encoder."""
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         requested = extractor.requested_settings or extractor.settings
         selection = OutputSelection.from_settings(requested, redeclared=stream.vf_structure.redeclared)
-        if selection.has_layers or selection.modules or selection.pool == "tokens":
+        selects_intermediate_output = selection.has_layers or selection.modules or selection.pool == "tokens"
+        if selects_intermediate_output:
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
             raise SettingsError(cause, hints=[hints])

@@ -127,6 +127,7 @@ def open_table(
     progress: bool = False,
 ) -> Iterator[OpenTable]:
     """Like `table`, but in bounded memory: the rows stay in temporary files until the block ends."""
+    # The guard keeps `output` from overwriting an input, including the folder's own table of duplicate pairs.
     default_pairs = list_pairs_files(parse_location(folder))
     guard = WriteGuard(folder_inputs(folder), segments, duplicates, *default_pairs)
     if output is not None:
@@ -153,7 +154,7 @@ def _check_arguments(
     check_not_empty(Setting("folder"), os.fspath(folder))
     if per not in (None, *get_args(Per)):
         raise SettingsError(unknown_name_message("per", per, get_args(Per)))
-    if segments == SHOTS:  # as for `extract`
+    if segments == SHOTS:  # valid for `extract`, and therefore a likely mistake here
         raise SettingsError(
             Message("{segments} takes a table"), hints=[Hint("for one row per shot, use {per}", per="shot")]
         )

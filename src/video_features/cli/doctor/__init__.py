@@ -59,6 +59,7 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
 
 
 def _report_model(name: str, selection: lookup.Selection, settings: dict[str, str]) -> bool:
+    """Check one model, print the result, and return whether the model has passed."""
     from .model_check import check_model
 
     if selection.model is not None:

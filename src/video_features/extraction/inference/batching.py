@@ -70,6 +70,7 @@ class PreprocessingChunk:
         return encodings.result()[index]
 
     def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
+        """Preprocess the items and empty `items`. The results replace their `reservation` in the memory budget."""
         device_transform = None if self._host is None else self._host.device_transform
         try:
             with timed("preprocessing"):
@@ -84,7 +85,10 @@ class PreprocessingChunk:
         return results
 
     def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
-        """Run the model's `encode` on the items at these positions, in batches of one shape."""
+        """Run the model's `encode` on the items at these positions, in batches of one shape.
+
+        The items are this chunk's preprocessed inputs. The encodings count toward the memory budget.
+        """
         assert self._host is not None
         results: list[Any] = []
         preprocessed = self.preprocessed.result()
@@ -221,6 +225,7 @@ class Batch:
             embeddings = compute_embeddings(self._stream, self._model, self._size, shape, windows)
             return dict(zip(windows, embeddings, strict=True))
         except Exception as error:
+            # All windows of a video share one `first_chunk`, so it identifies the video.
             videos = dict.fromkeys(window.first_chunk for window in windows)
             if len(videos) == 1:
                 return dict.fromkeys(windows, error)

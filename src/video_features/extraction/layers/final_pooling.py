@@ -109,12 +109,14 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
                     stack.callback(vars(module).pop, "forward_head")
             with self.tracking():
                 features, _ = self._run_model()
+        # Prefer the map that timm itself passes to the head, if there is a place (a tap) where it can be captured.
         if original in self._timm_maps and self._timm_maps[original].taps:
             return [self._timm_maps[original]]
         first_output = get_first_tensor(features)
         maps = [] if first_output is None else self._list_maps(first_output, Tap("output", ""))
         if not maps:
             return []
+        # transformers declares its final feature map by this name.
         if isinstance(features, Mapping) and features.get("last_hidden_state") is first_output:
             return [replace(maps[0], is_declared=True)]
         for output in list_tensors(features):
@@ -161,6 +163,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
     def _describe_map(self, function: str, arguments: Sequence[Tensor], operands: Sequence[Tensor]) -> FeatureMap:
         """Describe the feature map that `function` has pooled. `operands` are its input-dependent `arguments`."""
         feature_map = get_largest_tensor(operands)
+        # In weighted pooling, such as attention or GeM, the operand may be an intermediate result instead of the map.
         is_weighted = len(operands) > 1 or function == "sum" or self._get_history(feature_map).is_power
         is_certain = not is_weighted and self.find_layout(feature_map).unknown is None
         taps = self._list_sources(feature_map)
@@ -182,21 +185,25 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
             output = get_first_tensor(result)
             if output is None or not self.is_tracked(output):
                 return
+            # A tensor's history lists the modules that returned it, and the feature maps that were pooled to compute
+            # it.
             history = self._get_history(output)
             history.returned_by[path] = output.shape
             arguments = list_tensors([args, kwargs])
             if not arguments or not history.pooled_maps:
                 return
             argument = get_largest_tensor(arguments)
-            latest = max(history.pooled_maps, key=lambda found: found.step)
+            latest_map = max(history.pooled_maps, key=lambda found: found.step)
             is_leaf = not list(module.children())
             only_pools = not any(isinstance(layer, FEATURE_LAYERS) for layer in module.modules())
-            is_pooling_layer = is_leaf or (only_pools and not latest.is_certain)
-            was_pooled_inside = latest not in self._get_history(argument).pooled_maps
+            is_pooling_layer = is_leaf or (only_pools and not latest_map.is_certain)
+            was_pooled_inside = latest_map not in self._get_history(argument).pooled_maps
             if was_pooled_inside and is_pooling_layer and self._is_pooling(argument, output):
+                # The module's input replaces the map found inside it. Taps are the places where a hook can capture the
+                # map.
                 taps = (*self._list_sources(argument), Tap("input", path))
                 is_declared = self._get_history(argument).is_declared
-                history.pooled_maps = frozenset([FeatureMap(taps, argument.shape, is_declared, step=latest.step)])
+                history.pooled_maps = frozenset([FeatureMap(taps, argument.shape, is_declared, step=latest_map.step)])
 
     def _on_timm_head(self, model: nn.Module, forward_head: Any, features: Any, *args: Any, **kwargs: Any) -> Any:
         """Wrap a timm model's `forward_head`, and record its argument as the model's final feature map."""

@@ -69,13 +69,14 @@ class ZeroShotPrompts:
     def load_head(self, checkpoint: Path, model_key: str) -> ZeroShotHead:
         """Return the head, from the cache if these texts were embedded before. `model_key` identifies the model."""
 
+        # The cache holds JSON, so the text embeddings (`head.texts`) are stored as base64 of float32.
         def build() -> dict[str, Any]:
             head = self.build_head(self.texts, checkpoint)
             return {**vars(head), "texts": base64.b64encode(head.texts.astype("<f4").tobytes()).decode()}
 
         fields = load_or_compute([model_key, self.texts], build)
-        texts = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
-        head = ZeroShotHead(texts, **fields)
+        text_embeddings = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
+        head = ZeroShotHead(text_embeddings, **fields)
         if head.warning:
             log.warning(head.warning)
         return head

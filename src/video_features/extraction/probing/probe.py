@@ -118,6 +118,7 @@ class ModelProbe(ABC, Generic[Details]):
         self._options = _options.get(ProbeOptions())
         self._batch_check = BatchCheck(self._warn_about_batches)
         self._unprobed_shapes: set[Shape] = set()
+        # `key` identifies this probe's findings when they are passed to another extractor or process.
         names = [extractor.feature, stream.key, stream.model, self._host.local_weights.sha256]
         self.key = json.dumps([*names, get_recorded_settings(extractor.settings)], default=str)
         self.findings: ProbeFindings[Details] = ProbeFindings()
@@ -129,20 +130,22 @@ class ModelProbe(ABC, Generic[Details]):
         Raises:
             SettingsError: The model's outputs cannot be saved.
         """
-        slot = self.stream.vf_model_slot
+        model_slot = self.stream.vf_model_slot
+        # Prefer the findings of an earlier probe. For a user's model, next ask a worker process. Otherwise probe here.
         findings = self._options.known.get(self.key)
-        if findings is None and slot.is_custom and self._options.ask_worker is not None:
+        if findings is None and model_slot.is_custom and self._options.ask_worker is not None:
             findings = self._options.ask_worker().get(self.key)
             self.has_asked_worker = findings is not None
         if findings is None:
             self._try_test_sizes()
         else:
             self.findings = findings
-        slot.probe = self
+        model_slot.probe = self  # from now on, the stream's batches go through `run_batch`
         if self.findings.test_shape is not None:
             return self.fit_to_items(self.stream, self.findings.test_shape)
         # The model rejected the generated inputs, so it will be probed on its first real inputs.
         stream = self.stream if self.has_declared_shape else self.stream.changed(embedding_shape=UNKNOWN_SHAPE)
+        # Any preprocessing other than our own transform may fail on real inputs too, so wrap it to explain its errors.
         if isinstance(stream.preprocess, ImageTransform):
             return stream
         has_frames = self._extractor.audio is None
@@ -309,11 +312,12 @@ class ModelProbe(ABC, Generic[Details]):
         # Keep only the messages, because the errors' tracebacks would keep the model in memory.
         failures: list[Message] = []
         tried_shapes = set()
-        can_defer = self.has_declared_shape
+        can_wait_for_real_inputs = self.has_declared_shape
         for frame_size in TEST_FRAME_SIZES:
             self.findings = ProbeFindings(frame_size=frame_size, warnings=self.findings.warnings)
             try:
                 first_item = self.generated_inputs.make_item(0)
+                # Preprocessing may resize different frame sizes to a shape that has already failed.
                 if first_item.shape not in tried_shapes:
                     tried_shapes.add(first_item.shape)
                     self._probe_test_size(first_item)
@@ -322,9 +326,9 @@ class ModelProbe(ABC, Generic[Details]):
                 log.debug("Probing %s on frames of %s failed: %s", self.stream.model, frame_size, error)
                 # If the first failure is about the input and not the settings, real inputs may still work.
                 if not failures and isinstance(error, InputRejectedError | MediaError):
-                    can_defer = True
+                    can_wait_for_real_inputs = True
                 failures.append(to_message(error))
-        if not can_defer:
+        if not can_wait_for_real_inputs:
             raise SettingsError(failures[0])
         from .probe_passes import release_memory
 
@@ -339,6 +343,11 @@ class ModelProbe(ABC, Generic[Details]):
         self.warn_once(warning)
 
     def _probe_test_size(self, first_item: Array) -> None:
+        """Probe the model on generated inputs of the shape of `first_item`, and store the result in `findings`.
+
+        Also warns if a user's transform gives different results for the same input.
+        """
+
         def measure() -> ProbeResult[Details]:
             from .probe_passes import release_memory
 
@@ -380,10 +389,11 @@ class ModelProbe(ABC, Generic[Details]):
     def run_batch(self, runner: ModelRunner, item_shape: Shape, inputs: Sequence[Any], size: int) -> Outputs:
         """Run the loaded model on real inputs: as one batch, or one by one if a batch would change their features."""
         if self._needs_probing(item_shape):
+            # Check again under the lock, because another thread may have probed this shape meanwhile.
             with exclusive_forward():
                 if self._needs_probing(item_shape):
                     self._probe_loaded_model(runner, item_shape, [inputs[0], inputs[-1]])
-        if item_shape in self._unprobed_shapes:
+        if item_shape in self._unprobed_shapes:  # probing has failed for this shape, so run without checks
             return runner(inputs, size)
         result = self.find_result(item_shape)
         if result is not None:
@@ -396,6 +406,11 @@ class ModelProbe(ABC, Generic[Details]):
     def _run_checked(
         self, runner: ModelRunner, result: ProbeResult[Details], inputs: Sequence[Any], size: int
     ) -> Outputs:
+        """Run the model at batch size `size`, or on one input at a time if batching would change the features.
+
+        `result` shows how the model behaved when it was probed. `_batch_check` verifies that on real inputs, by
+        comparing a batch with the same inputs run one by one.
+        """
         if size == 1:
             return runner(inputs, size)
         if not result.is_batch_independent:
@@ -416,9 +431,9 @@ class ModelProbe(ABC, Generic[Details]):
     def _probe_loaded_model(self, runner: ModelRunner, item_shape: Shape, real_inputs: Sequence[Any]) -> None:
         """Probe the loaded model at a new input size. A failure raises SettingsError, unless a shape is declared."""
         try:
-            if not self.findings.results:
+            if not self.findings.results:  # no input size has been probed yet
                 result = self.measurer.measure_first_real_inputs(runner, real_inputs)
-            elif self.is_deferred:
+            elif self.is_deferred:  # the model rejects generated inputs, so further sizes need real inputs too
                 result = self.measurer.measure_layout(real_inputs, runner)
             else:
                 result = self._measure_further_size(item_shape, runner)

@@ -130,8 +130,8 @@ def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: i
     """
     samples = samples[: window.size]
     if window.tail == "all" or (window.tail == "pad" and window.pads_with_silence):
-        samples = read_samples(samples, 0, window.size)
-    if window.tail == "shift":
+        samples = read_samples(samples, 0, window.size)  # pads with zeros
+    if window.tail == "shift":  # an incomplete last window is moved back to end with the audio
         seconds = origin + Fraction(window.shifted_start(index, count), window.rate)
         padding = 0
     else:

@@ -165,6 +165,7 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
         return sorted(starts)
 
     def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        """Return whether a planned frame starts in this time range. Without a plan, every frame is wanted."""
         starts = get_starts()
         return starts is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
 

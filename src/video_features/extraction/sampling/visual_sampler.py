@@ -65,6 +65,7 @@ class VisualSampler(Sampler):
         self.frame_range = FrameRange(self.segment, self.track.fps)
         self.choices = SamplingChoices.from_settings(settings)
         self.can_pad_windows = isinstance(settings, ClipSettings) and not self.choices.has_steps
+        # Whether to suggest `extraction_total`, which spreads one clip over the video, if the video is too short.
         self.can_spread_clip = self.can_pad_windows and has_clip_total(settings) and self.choices.total is None
         self._requested_fps = get_requested_fps(self.choices, self.track)
         self._is_full_video = frames.segment is None
@@ -220,7 +221,7 @@ class VisualSampler(Sampler):
         if self._gap_finder is None:
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
-        if end == frame.end_seconds:
+        if end == frame.end_seconds:  # no gap follows
             return end
         if self._gaps == "fail":
             before, after = format_seconds(frame.seconds), format_seconds(frame.end_seconds)

@@ -40,7 +40,7 @@ def expand_remote_glob(url_pattern: str, rules: SelectionRules = PATTERN) -> lis
         if not skipped.add_path_if_skipped(path):
             urls_by_path[path] = url
     for folder, names in names_by_folder.items():
-        skipped.note_names(folder, names)
+        skipped.note_names(folder, names)  # detects unfinished downloads by the files beside them
 
     files = {path: classify_file(path.name) for path in urls_by_path}
     return [urls_by_path[path] for path in select_inputs(Listing(root, files, skipped), rules)]

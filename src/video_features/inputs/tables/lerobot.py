@@ -27,7 +27,9 @@ def convert_episodes(rows: Iterable[TableRow], table: str, video_root: str | Non
     dataset = ""
     info = None
     for row in rows:
-        if "episode_index" not in row.cells or any(column_role(name) in PATH_ROLES for name in row.cells):
+        # LeRobot's rows have an episode index, and no column with a video's path.
+        is_plain_row = "episode_index" not in row.cells or any(column_role(name) in PATH_ROLES for name in row.cells)
+        if is_plain_row:
             yield row
             continue
         if info is None:

@@ -65,6 +65,7 @@ class ArchiveFile:
     def stat(cls, location: str) -> ArchiveFile:
         """Look up the current size and file times of an archive. Raises OSError or MediaError."""
         if is_remote(location):
+            # A redacted URL has lost its query or credentials. If the size is unknown, opening the file reveals it.
             size = None if is_redacted(location) else get_remote_size(location)
             return cls(location, _connect(location, None, os.getpid()).size if size is None else size)
         status = stat_archive(location)
@@ -73,6 +74,7 @@ class ArchiveFile:
         path = location if os.path.isabs(location) else str(Path.cwd() / location)  # noqa: PTH117
         if has_archive_suffix(path):
             return cls(path, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        # The archive is split into several files, so add up their sizes.
         parts = tuple(Part(part, Path(part).stat().st_size) for part in list_parts(path))
         return cls(path, sum(part.size for part in parts), status.st_mtime_ns, status.st_ctime_ns, parts)
 
@@ -239,6 +241,7 @@ class _RemoteSlice(FileSlice):
                 raise
             except Exception as error:  # each fsspec implementation has its own types, and none means damage
                 raise OSError(errno.EIO, describe_url_error(error, connection.url)) from None
+        # The response has ended early. Drop the cached connections, so that the next attempt reconnects.
         if not block:
             _connect.cache_clear()
             connection.close()  # raises KeyboardInterrupt if an interrupt ended the read

@@ -60,15 +60,15 @@ def _read_webp_durations(file: IO[bytes], location: str) -> list[Fraction]:
     file_bytes = file.seek(0, 2)
     (riff,) = islice(iter_elements(file, parse_riff_chunk), 1)
     durations = []
-    expected = riff.end
+    declared_bytes = riff.end
     for name, start, end in iter_elements(file, parse_riff_chunk, RIFF_HEADER_BYTES, riff.end):
-        expected = max(expected, end)
+        declared_bytes = max(declared_bytes, end)
         if name == b"ANMF":  # an animation frame
             file.seek(start + 12)  # skip the frame's position and size
             milliseconds = int.from_bytes(file.read(3), "little")
             durations.append(Fraction(milliseconds, 1000) or DEFAULT_WEBP_FRAME_SECONDS)
-    if expected > file_bytes + 1:  # a final padding byte may be missing
-        raise MediaError(f"{location}: truncated: an animated WebP of {expected} bytes, found {file_bytes}")
+    if declared_bytes > file_bytes + 1:  # a final padding byte may be missing
+        raise MediaError(f"{location}: truncated: an animated WebP of {declared_bytes} bytes, found {file_bytes}")
     if not durations:
         raise MediaError(f"{location}: an animated WebP without frames", hints=["is the file damaged?"])
     return durations
@@ -96,8 +96,8 @@ class Animation(Stills):
         self._file = file
         self._open_image = open_image
         self._pages = pages or range(len(durations))
-        self._times = [Fraction(0), *accumulate(durations)]
-        self.fps = len(durations) / self._times[-1]
+        self._times = [Fraction(0), *accumulate(durations)]  # the start of each frame, and the end of the last
+        self.fps = len(durations) / self._times[-1]  # the average rate replaces the placeholder above
         self.is_picture = len(durations) == 1
 
     def __exit__(self, *exc_info: object) -> None:

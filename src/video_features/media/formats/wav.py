@@ -171,6 +171,7 @@ def repair_wav(file: AvInput, identity: Identity, warnings: SourceWarnings) -> A
         overlay = _correct_header(binary, header, file_bytes, warnings)
         if overlay is not None:
             return cast(IO[bytes], overlay)
+    # No repair is needed. Close the file if it was opened here from a path, or else rewind it for FFmpeg.
     if isinstance(file, str):
         binary.close()
     else:
@@ -182,7 +183,7 @@ def _correct_header(
     file: IO[bytes], header: WavHeader, file_bytes: int, warnings: SourceWarnings
 ) -> _HeaderOverlay | None:
     """Return a view of the file with a new header, or None if FFmpeg reads the original correctly."""
-    if header.magic == b"RIFX":
+    if header.magic == b"RIFX":  # big-endian WAV, which FFmpeg reads as little-endian, so present it as AIFF-C
         is_size_known = 0 < header.size < MIN_UNKNOWN_SIZE
         size = header.size if is_size_known else min(file_bytes - header.start, MIN_UNKNOWN_SIZE)
         new_header = _build_aifc_header(header.format, size)
@@ -274,6 +275,7 @@ def _sample_blocks(file: IO[bytes], start: int, end: int, block: int) -> npt.NDA
 
     The pieces are aligned to `block` bytes, so that no audio sample is split.
     """
+    # `n // block * block` rounds n down to whole blocks.
     piece_bytes = max(1, CHECKED_BYTES // block) * block
     step = max(piece_bytes, (end - start) // CHECKED_PLACES // block * block)
     data = bytearray()
@@ -293,16 +295,17 @@ def _detect_data_size(file: IO[bytes], header: WavHeader, file_bytes: int, warni
     declared = header.size
     available = file_bytes - start
     if declared > available:
-        is_unknown = declared >= MIN_UNKNOWN_SIZE
-        return _find_data_end(file, start, file_bytes) - start if is_unknown else declared
+        # A writer that does not know the size in advance declares a huge size, or 0.
+        is_placeholder = declared >= MIN_UNKNOWN_SIZE
+        return _find_data_end(file, start, file_bytes) - start if is_placeholder else declared
     if declared and _is_data_end(file, start + declared, file_bytes):
         return declared
     # 32-bit sizes wrap around at 4 GB, so the real size may be larger by a multiple of that.
-    wrapped = declared + (available - declared) // SIZE_MODULUS * SIZE_MODULUS
-    has_wrapped = wrapped > declared > 0 and _is_data_end(file, start + wrapped, file_bytes)
+    unwrapped_size = declared + (available - declared) // SIZE_MODULUS * SIZE_MODULUS
+    has_wrapped = unwrapped_size > declared > 0 and _is_data_end(file, start + unwrapped_size, file_bytes)
     if declared and not has_wrapped and not _sample_blocks(file, start + declared, file_bytes, 1).any():
         return declared  # only zeros follow: space that a recorder preallocated
-    size = wrapped if has_wrapped else _find_data_end(file, start, file_bytes) - start
+    size = unwrapped_size if has_wrapped else _find_data_end(file, start, file_bytes) - start
     if size - declared < header.format.actual_bytes_per_second * NEGLIGIBLE_SECONDS:
         return declared or size  # a declared size of 0 means unknown
     reason = "the size wrapped around at 4 GB; " if has_wrapped else ""

@@ -162,7 +162,7 @@ def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]
     """Start decoding shortly before `seconds` or, if that would be inexact, at the start of the track."""
     seconds = min(seconds, track.end_seconds or seconds)
     if track.stream.codec_context.codec.canonical_name == "mp3" and track.rate < MIN_MPEG1_RATE:
-        seconds -= MP3_RESERVOIR_SECONDS
+        seconds -= MP3_RESERVOIR_SECONDS  # at low sample rates, a frame's data may lie this far back
     if seconds - track.start_seconds >= MIN_SEEK_SECONDS and _can_skip_packets(track):
         with track.reopen() as reopened:
             audio = None
@@ -194,8 +194,10 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
     Returns None if the exact sample position cannot be determined there.
     """
     container = track.container
-    head = _read_head(track)
-    grid = _measure_frame_grid(track, head)
+    first_packets = _read_head(track)
+    # The grid has the sample positions at which audio frames start. It turns a rounded timestamp into an exact
+    # position.
+    grid = _measure_frame_grid(track, first_packets)
     if grid is None:
         return None
     target = seconds - PREROLL_SECONDS - Fraction(grid.frame_samples, grid.rate)
@@ -206,11 +208,12 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
         for packet in iter_packets(container.handle, track.stream):
             if packet.pts is None or packet.pts + (packet.duration or 0) >= target_ticks:
                 break
-    elif not _skip_gapless_packets(track, head[-1], target_ticks):
+    elif not _skip_gapless_packets(track, first_packets[-1], target_ticks):
         return None
     is_ogg_vorbis = container.format == "ogg" and track.decoder.codec.canonical_name == "vorbis"
     chunks = _decode_ogg_vorbis(track) if is_ogg_vorbis else decode_track(track)
     first = next(chunks)
+    # Give up if decoding fails, if the sample rate has changed, or if less than half of the preroll is left.
     if isinstance(first, MediaError) or first.rate != grid.rate or first.seconds > seconds - PREROLL_SECONDS / 2:
         return None
     return _AudioPass(first, chunks, grid.origin, skipped=grid.find_sample(first.seconds))
@@ -228,14 +231,19 @@ def _read_head(track: AudioFileTrack) -> list[Packet[Any]]:
 
 
 def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _FrameGrid | None:
-    """Decode a track's first packets, and reset its decoder. Returns None if they yield too few timed frames."""
+    """Find the sample positions at which audio frames start, by decoding `head`, the track's first packets.
+
+    The decoder is reset afterwards. Returns None if the packets yield too few frames with timestamps.
+    """
     frames = [frame for packet in head for frame in track.decoder.decode(packet)]
     track.decoder.flush_buffers()
     if len(frames) < 2 or frames[0].pts is None:
         return None
+    # Leave out the first frame, which the encoder delay may have shortened.
     frame_samples = math.gcd(*(frame.samples for frame in frames[1:]))
     if track.decoder.codec.canonical_name == "vorbis":
         frame_samples = math.gcd(frame_samples, VORBIS_FRAME_STEP)
+    # The coarsest unit to which timestamps may have been rounded, also by a file that this one was remuxed from.
     tick_seconds = Fraction(track.stream.time_base)
     if track.decoder.codec.canonical_name.startswith(FIXED_FRAME_CODECS):
         tick_seconds = max(tick_seconds, MILLISECOND)
@@ -255,7 +263,7 @@ def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Any], target_t
     False if the timestamps jump, the sample rate or codec parameters change, or the file ends too early.
     """
     tolerance_ticks = math.floor(MIN_AUDIO_GAP_SECONDS / track.stream.time_base)
-    mask = RATE_MASKS.get(track.container.format, 0)
+    mask = RATE_MASKS.get(track.container.format, 0)  # selects the sample rate in a packet's header
     rate_bits = _read_header_bits(previous, mask)
     end_ticks = (previous.pts or 0) + (previous.duration or 0)
     for packet in iter_packets(track.container.handle, track.stream):

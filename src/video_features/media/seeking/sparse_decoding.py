@@ -65,6 +65,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
             for frame in _SparseReader(reopened, packets, wants).frames():
                 yield frame
                 end = frame.end_seconds
+            # The sparse reader bypasses the track, so update the track before its end-of-stream checks.
             reopened.decoded_until = end
             reopened.decodes_all_packets = False
             yield from reopened.finish(packets.file_end)
@@ -135,7 +136,7 @@ def plan_packet_runs(packets: PacketIndex, is_needed: bytearray) -> list[PacketR
     for first, stop in reversed(gops):
         last_needed = is_needed.rfind(1, first, stop)  # -1 if no frame of this GOP is needed
         if is_needed_by_next_gop:
-            runs[-1].first = first
+            runs[-1].first = first  # extend the next GOP's run back over this entire GOP
         elif last_needed >= 0:
             runs.append(PacketRun(first, last_needed + 1))
         # In an open GOP, a frame that is decoded after the keyframe but displayed before it may need the previous GOP.
@@ -153,12 +154,12 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
-        indices = self._list_needed_frames(wants)
-        self._is_needed = bytearray(len(packets.pts))
-        for index in indices:
+        needed_indices = self._list_needed_frames(wants)
+        self._is_needed = bytearray(len(packets.pts))  # one flag per packet, in decoding order
+        for index in needed_indices:
             self._is_needed[packets.display_order[index]] = 1
         self._runs = plan_packet_runs(packets, self._is_needed)
-        num_unwanted_decoded = sum(run.stop - run.first for run in self._runs) - len(indices)
+        num_unwanted_decoded = sum(run.stop - run.first for run in self._runs) - len(needed_indices)
         if isinstance(wants, KeyframePredicate) and num_unwanted_decoded > len(packets.pts) / 2:
             log_once(
                 Message(
@@ -166,7 +167,7 @@ class _SparseReader:
                     "{max_gap_seconds} or than their segments are long"
                 )
             )
-        self._needed = iter(indices)  # display indices of the needed frames that are still to come
+        self._needed = iter(needed_indices)  # display indices of the needed frames that are still to come
         self._unread: Iterator[Packet[Any]] = self._demux()
         self._packet_index = 0  # index of the next packet
 
@@ -191,6 +192,7 @@ class _SparseReader:
         for run in self._runs:
             for decoded in self._decode(run):
                 decoded_index = self._packets.find_frame(decoded.pts)
+                # Frames must arrive in display order, and the decoder must not skip a needed frame.
                 if decoded_index is None or not next_index <= decoded_index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
                 start = self._times.starts[decoded_index]
@@ -200,7 +202,7 @@ class _SparseReader:
                 next_index = decoded_index + 1
                 if decoded_index == next_needed:
                     next_needed = next(self._needed, count)
-        if next_needed < count:
+        if next_needed < count:  # a needed frame never arrived
             raise _PacketMismatch
         if next_index < count:
             yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
@@ -229,7 +231,10 @@ class _SparseReader:
         decoder.flush_buffers()  # the next run starts at a keyframe
 
     def _read_run(self, run: PacketRun) -> Iterator[Packet[Any]]:
-        """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it."""
+        """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it.
+
+        A run is the range `first:stop` of packet indices. Raises _PacketMismatch if the file contradicts the index.
+        """
         packets = self._packets
         if run.first - self._packet_index > MAX_PACKETS_TO_SKIP and self._track.container.format in SEEKABLE_FORMATS:
             self._seek(run.first)

@@ -124,6 +124,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
         it, in a slideshow by many seconds. None if the header can be trusted, or if the last packet is missing.
         """
         is_reordered = self.container.format == MP4 and self.stream.codec_context.has_b_frames
+        # `index_summary` is set only if the MP4's index contradicts its header.
         is_header_unreliable = is_reordered or self.index_summary is not None
         # The index of a fragmented file may be incomplete until the entire file has been read.
         is_index_complete = self.stream.frames or self.index_summary
@@ -189,7 +190,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
         return max(1, round((self.end_seconds - self.start_seconds) * self.fps))
 
     def _count_frames(self) -> int:
-        """Count the packets of a file that declares no duration, and derive the frame rate from their times."""
+        """Count the frames of a file that declares no duration, and set `self.fps` from the packets' timestamps."""
         times: list[int | None] = []
         with self.reopen() as reopened:
             try:
@@ -322,6 +323,7 @@ def _lacks_frame_rate(container: Container, stream: Any) -> bool:
         return True
     if container.location.lower().endswith((*IMAGE_SUFFIXES, ".mpo")):
         return False
+    # The suffix does not tell a photo from a video, so count the images. A photo may hold a few, such as a depth map.
     count = 0
     with container.probe() as handle:
         for packet in islice(iter_packets(handle), MAX_IMAGES_IN_PHOTO + 1):
@@ -336,7 +338,7 @@ def _declared_fps(stream: Any) -> Fraction:
     For DV and single-frame transport streams, FFmpeg may report 1 / time_base as the rate, and that value is skipped.
     """
     rates = [rate for rate in (stream.average_rate, stream.guessed_rate, stream.codec_context.framerate) if rate]
-    if len(rates) > 1 and rates[0] == rates[1]:
+    if len(rates) > 1 and rates[0] == rates[1]:  # trust a rate on which two sources agree
         return Fraction(rates[0])
     tick_rate = 1 / stream.time_base if stream.time_base else 0
     for rate in rates:

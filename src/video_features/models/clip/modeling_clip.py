@@ -212,8 +212,8 @@ def load_open_clip(
 
 def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict[str, Callable[[], Any]]:
     """Return {model name: factory} for the architectures whose main dimensions match the checkpoint."""
-    projection, patches = state.get("text_projection"), state.get("visual.conv1.weight")
-    if projection is None or patches is None:
+    projection, first_conv = state.get("text_projection"), state.get("visual.conv1.weight")
+    if projection is None or first_conv is None:
         return {}
     candidates: dict[str, Callable[[], Any]] = {}
     for name, architecture in architectures.items():
@@ -224,7 +224,7 @@ def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict
         # The first convolution has `width` output channels in a ViT, and half as many in a ResNet.
         widths = width, width // 2
         text_width = config["text_cfg"].get("width")
-        if (text_width, config["embed_dim"]) == tuple(projection.shape) and patches.shape[0] in widths:
+        if (text_width, config["embed_dim"]) == tuple(projection.shape) and first_conv.shape[0] in widths:
             candidates[name] = partial(CLIP, **{key: value for key, value in config.items() if key != "quick_gelu"})
     return candidates
 

@@ -37,6 +37,7 @@ class _ModelPickler(cloudpickle.Pickler):  # type: ignore[misc]
                 return _get_field, (owner, value.name)
         if id(value) in self._library_globals:
             return pkgutil.resolve_name, (self._library_globals[id(value)],)
+        # A library's closure is pickled by value. Note its globals now, so that the branch above catches them later.
         if isinstance(value, FunctionType) and value.__closure__ and is_library_path(value.__code__.co_filename):
             self._note_globals(value)
         return super().reducer_override(value)

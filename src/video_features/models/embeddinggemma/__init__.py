@@ -225,6 +225,7 @@ def _check_context(settings: Settings, window: Window, audio: AudioWindow | None
     if settings.image_tokens:
         tokens += window.size * (settings.image_tokens + markers)
     if audio:
+        # Each frame of the audio window is one token.
         tokens += audio.frames + markers
     if tokens > CONTEXT_TOKENS:
         raise SettingsError(

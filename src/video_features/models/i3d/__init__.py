@@ -239,10 +239,12 @@ class I3D(ClipModel):
         return streams
 
     def build_model(self, checkpoint: Path, channels: int = 3) -> nn.Module:
+        """Load the RGB model (3 channels) or the flow model (2 channels)."""
         from .modeling_i3d import load
 
         settings = self.settings
         is_tfhub = channels == 3 and settings.checkpoint == "tfhub"
+        # Unless the user has set the batch norm epsilon, a checkpoint in pytorch-i3d's format gets its original value.
         follows_checkpoint = isinstance(settings.epsilon, CheckpointDefault) and not is_tfhub
         return load(
             channels,

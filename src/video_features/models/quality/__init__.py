@@ -86,6 +86,10 @@ class QualityExtractor(Extractor):
         *,
         has_own_grid: bool,
     ) -> QualitySampler:
+        """Create the sampler of a segment's frames and, if the video has any, its audio.
+
+        With `has_own_grid`, sampling times count from the segment's start instead of the video's start.
+        """
         from .quality_chain import QualitySampler  # imports OpenCV, which is an extra
 
         assert isinstance(self.settings, Settings)

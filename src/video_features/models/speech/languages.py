@@ -79,17 +79,19 @@ class LanguageDetector:
 
     def _choose_window_languages(self, windows: Sequence[SpeechWindow], probabilities: Floats) -> list[int]:
         """Give each window its own language if that is clear, and otherwise the recording's language."""
-        for window, row in zip(windows, probabilities, strict=True):
+        for window, window_probs in zip(windows, probabilities, strict=True):
             # `window.language` is shared by the windows of a recording, and holds the audio of the window that
             # determines the recording's language. If this is that window, store its language for the others.
             if window.language is not None and window.language.samples is window.samples:
-                window.language.index = int(row.argmax())
+                window.language.index = int(window_probs.argmax())
         languages = []
-        for window, row in zip(windows, probabilities, strict=True):
+        for window, window_probs in zip(windows, probabilities, strict=True):
             recording_language = window.language
-            is_clear = row.max() >= CLEAR_WINDOW_PROBABILITY and window.num_speech_samples >= CLEAR_WINDOW_SPEECH
+            is_clear = (
+                window_probs.max() >= CLEAR_WINDOW_PROBABILITY and window.num_speech_samples >= CLEAR_WINDOW_SPEECH
+            )
             if recording_language is None or is_clear:
-                languages.append(int(row.argmax()))
+                languages.append(int(window_probs.argmax()))
                 continue
             if recording_language.index is None:
                 # The determining window is in another, unfinished batch. Waiting could deadlock, so classify it here.
@@ -167,23 +169,32 @@ def _screen(decoder: BatchDecoder, utterances: Sequence[list[range]], window_pro
 
     An utterance is classified by hiding the window's other utterances from the decoder. Silence and padding stay
     visible, because the decoder's predictions are unreliable without them.
+
+    `utterances` has each window's ranges of samples. Decoder pass k classifies utterance k of all windows at once.
     """
-    count = max(map(len, utterances))
-    if count <= 1:
+    max_utterances = max(map(len, utterances))
+    if max_utterances <= 1:
         return list(window_probabilities[:, None])
-    steps = []
-    for index in range(count):
+    probabilities_by_index = []
+    for index in range(max_utterances):
         # A window with fewer utterances is left unmasked, because masking them all might hide every frame. Its extra
         # results are dropped below.
-        others = [own[:index] + own[index + 1 :] if index < len(own) else [] for own in utterances]
-        steps.append(decoder.classify(others)[0])
-    return [rows[: len(own)] for rows, own in zip(np.stack(steps, axis=1), utterances, strict=True)]
+        hidden = [
+            in_window[:index] + in_window[index + 1 :] if index < len(in_window) else [] for in_window in utterances
+        ]
+        probabilities_by_index.append(decoder.classify(hidden)[0])
+    return [
+        rows[: len(in_window)]
+        for rows, in_window in zip(np.stack(probabilities_by_index, axis=1), utterances, strict=True)
+    ]
 
 
 def _find_suspect_runs(screened: Floats, language: int) -> Iterator[range]:
     """Yield the index ranges of consecutive utterances that seem to be in another language than `language`.
 
     A range is split where its utterances clearly change from one language to another.
+
+    `screened` has rough probabilities, (utterances, languages).
     """
     is_other = (screened.argmax(axis=1) != language).tolist()
     for run in _find_equal_runs(is_other):

@@ -96,13 +96,13 @@ def _attach_punctuation(groups: Sequence[TokenGroup]) -> list[TokenGroup]:
     Opening brackets and quotes join the next word. Other punctuation joins the previous word.
     """
     words: list[TokenGroup] = []
-    opening = ""
+    pending_prefix = ""
     for group in groups:
-        if group.tokens:
-            words.append(TokenGroup(opening + group.text, group.tokens))
-            opening = ""
-        elif opening or not words or _is_opening(group.text):
-            opening += group.text
+        if group.tokens:  # a spoken word; punctuation has no spoken tokens
+            words.append(TokenGroup(pending_prefix + group.text, group.tokens))
+            pending_prefix = ""
+        elif pending_prefix or not words or _is_opening(group.text):
+            pending_prefix += group.text
         else:
             words[-1].text += group.text.rstrip()
     return words
@@ -146,6 +146,7 @@ def _find_monotonic_path(scores: Floats) -> list[int]:
 
     Returns the first column of each row's run. Rows are tokens and columns are audio frames.
     """
+    # totals[row, k] is the sum of scores[row, :k].
     totals = np.pad(scores.cumsum(axis=1, dtype=np.float64), ((0, 0), (1, 0)))
     # Dynamic programming. If `row` takes the columns `start:stop`, the best total score of the rows up to and including
     # it is gains[row, start] + totals[row, stop].
@@ -154,6 +155,7 @@ def _find_monotonic_path(scores: Floats) -> list[int]:
     best[0] = 0
     for row, total in enumerate(totals):
         gains[row] = best - total
+        # For each stop, take the best start before it. A row needs at least one column, so stop 0 is impossible.
         best = np.concatenate([[-np.inf], np.maximum.accumulate(gains[row])[:-1] + total[1:]])
     starts = []
     stop = scores.shape[1]
@@ -172,6 +174,7 @@ def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], sa
     located = [_locate_word(tokens, starts) for tokens in words]
     spans: list[range] = []
     for region_index, group in groupby(located, key=lambda word: word.region_index):
+        # For each word: the samples that the decoder attended to, and the word's maximum length in samples.
         _, attended, max_lengths = zip(*group, strict=True)
         first_span, *other_spans = _divide_region(regions[region_index], attended, samples)
         # A region may start or end with noise, which would make a word too long. Shorten the first word from its start,
@@ -210,6 +213,7 @@ def _divide_region(region: range, attended: Sequence[range], samples: Floats) ->
         # This word and each later word must keep at least `shortest` samples.
         earliest = start + shortest
         latest = region.stop - shortest * (len(attended) - index)
+        # The attention moves to the next word ATTENTION_LEAD samples before this word ends.
         boundary = min(max(following.start + ATTENTION_LEAD, earliest), latest)
         # Prefer the longest silence near the boundary.
         latest_gap_start = boundary + GAP_REACH

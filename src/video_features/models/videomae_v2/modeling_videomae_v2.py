@@ -43,6 +43,7 @@ def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Mod
             f"{path}: expected the {CLASSES} classes of Kinetics, found {classes}",
             hints=[Hint("leave {show_pred} out")],
         )
+    # All sizes are listed, so that the error for a mismatched checkpoint can name the size that it belongs to.
     factories = {key: partial(VideoTransformer, frames=frames, classes=classes, **size) for key, size in SIZES.items()}
     model = build_without_init(factories[name])
     load_state_dict_strict(model, state, path, others=ModelVariants("model_name", factories), classifier=["head"])

@@ -33,6 +33,7 @@ BUFFER = struct.Struct("<QQ")  # offset and size; the first buffer is the schema
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
+    """Write the videos as one Lance file. `index`, the shard's table of contents, goes into a global buffer."""
     # Lance writes through a randomly named temporary file. A fixed folder lets us clean up after a killed process.
     folder = path.with_name(".lance.tmp")
     shutil.rmtree(folder, ignore_errors=True)
@@ -85,6 +86,7 @@ def commit(files: Sequence[str]) -> None:
         dataset = lance.LanceDataset.commit(
             dataset, change, read_version=dataset.version, storage_options=STORAGE_OPTIONS
         )
+    # Tag the new version, because Lance keeps the files of a tagged version even if a user compacts the dataset.
     tags = dataset.tags.list()
     if VERSION_TAG not in tags:
         dataset.tags.create(VERSION_TAG, dataset.version)
@@ -100,6 +102,7 @@ class LanceReader(ShardReader):
     """
 
     def __init__(self, file: IO[bytes]) -> None:
+        """Read the shard's index by parsing the file's footer. Lance itself opens the file only to read a video."""
         self._file = file
         self._lance: LanceFileReader | None = None
         size = file.seek(0, os.SEEK_END)
@@ -117,6 +120,7 @@ class LanceReader(ShardReader):
         self.index: str = file.read(length).decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
+        """Return the arrays of the video `name`, which occupies `count` rows from row `start`."""
         if self._lance is None:
             location = getattr(self._file, "full_name", None) or self._file.name  # an fsspec file's URL, or the path
             self._lance = LanceFileReader(str(location), STORAGE_OPTIONS)

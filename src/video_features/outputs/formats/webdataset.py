@@ -31,6 +31,11 @@ NON_SCALE_ARRAYS = ("start_seconds", "end_seconds", "padded_frames")  # the JSON
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
+    """Write a tar shard: the index, one WebDataset sample per video, and a member that marks the shard as complete.
+
+    A sample has a .npy file for each feature array, and a .json file with the metadata and the other arrays, such as
+    the timestamps.
+    """
     with tarfile.open(path, "x", format=tarfile.PAX_FORMAT) as tar:
         _add_bytes(tar, INDEX_MEMBER, index.encode())
         for video in videos:
@@ -83,17 +88,20 @@ class WebDatasetReader(ShardReader):
         self.index = self._read(first).decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
+        """Return the arrays of a video's sample. It is found by name, so `start` and `count` are not needed."""
         key = _escape_sample_key(name)
         if key not in self._arrays:  # legacy shards do not escape `__`
             key = key.replace("%5F", "_")
         sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
         values: dict[str, npt.NDArray[Any]] = {}
         for member in self._arrays[key]:
+            # A member is named KEY.ARRAY.npy, or KEY.npy if it is the only array. Texts are stored as JSON.
             array_key, _, suffix = member.name.removeprefix(f"{key}.").rpartition(".")
             content = io.BytesIO(self._read(member))
             values[array_key or "values"] = (
                 np.load(content) if suffix == "npy" else np.array(json.load(content), object)
             )
+        # The lists in the sample's JSON are timestamps, padding counts and quantization scales.
         lists = {name: np.array(numbers) for name, numbers in sample.items() if isinstance(numbers, list)}
         scales = {name: array.astype(np.float32) for name, array in lists.items() if name not in NON_SCALE_ARRAYS}
         return {**values, **lists, **scales}

@@ -167,6 +167,11 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._handle_exit(process)
 
     def _handle(self, process: _WorkerProcess, message: WorkerMessage) -> None:
+        """Update a worker's state and the progress display with one of the worker's messages.
+
+        The time limit counts from `process.timed_since`. `process.suspect` is the task that the worker is decoding or
+        waiting for.
+        """
         process.last_message_at = time.monotonic()
         match message:
             case ModelsLoaded():
@@ -221,8 +226,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._drop_process(process, error)
                 return
         others = [task for task in self._take_tasks(process) if task is not suspect]
-        suspects = [suspect] if was_ready else []
-        if suspect in self._requeue(process, [suspect, *others], suspects, cause):
+        suspects = [suspect] if was_ready else []  # a crash during startup is not the fault of a video
+        retried = self._requeue(process, [suspect, *others], suspects, cause)
+        if suspect in retried:
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
@@ -399,10 +405,11 @@ def probing_in_worker(config: WorkerConfig) -> Iterator[None]:
 
     def load_metadata() -> None:
         log.info("Importing PyTorch to load model metadata (first run only)")
-        ask_worker()
+        ask_worker()  # the worker fills the disk cache, which this process then reads
 
     name = config.run.device_names[0]
     device = available_devices()[0] if name is None else choose_device(name)
+    # A provisional device was chosen automatically, and may not work. In that case, this process probes on the CPU.
     uses_gpu = device != CPU and not device.is_provisional
     with on_cache_miss(load_metadata), probe_options(ask_worker=ask_worker if uses_gpu else None, avoids_gpu=True):
         yield
@@ -465,8 +472,10 @@ def _take_or_start_process(run: RunSettings, device: str | None) -> _Child:
 
 
 def _start_process() -> _Child:
+    """Start a worker process, and return it with the parent's ends of its two pipes."""
     context: Any = multiprocessing.get_context(get_start_method())
     connection, worker_connection = context.Pipe()
+    # This pipe carries no data. It closes when the parent exits, which tells the worker to exit too.
     worker_liveness, liveness = context.Pipe(duplex=False)
     arguments = worker_connection, worker_liveness, is_verbose()
     process = context.Process(target=run_worker_process, args=arguments, daemon=True)

@@ -66,7 +66,11 @@ class ThreadExecutor:
         self._submitted.put(task)
 
     def completed(self, timeout: float | None = None) -> Iterator[Completed]:
-        """Yield the next task that completes. Without a timeout, also return once there is room for another."""
+        """Handle the worker thread's messages until a task completes, and yield that one task.
+
+        Yields nothing if no message arrives for `timeout` seconds. Without a timeout, yields nothing if the executor
+        gets room for another task first.
+        """
         wait_seconds = MAX_WAIT_SECONDS if timeout is None else timeout
         while self._tasks:
             try:

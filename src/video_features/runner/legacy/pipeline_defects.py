@@ -78,8 +78,10 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
     if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
         return False
     default_transform: ImageTransform = family(settings).transform
+    # A family without `crop_size` is affected only if the user's `resize` differs from the default. `()` means unset.
     if not isinstance(settings, ResizeSettings):
         return settings.resized not in ((), default_transform.resize)
+    # Other families are affected if their crop is not square, or if they may resize by the longer side.
     return not is_square or default_transform.longest is not None
 
 
@@ -150,6 +152,7 @@ def skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
         return False
     with probe.task.open(probe.source_fps) as source:
         pending = deque(_create_samplers(source, probe.extractor, features.record))
+        # Replay the sampling, with filters that note a "detail": a change that only today's `min_change` detects.
         _install_detail_detectors(pending)
         wanted = build_keyframe_filter(pending) or build_segmented_frame_filter(pending)
         active: list[VisualSampler] = []  # the samplers whose segments have begun, and have not ended

@@ -69,9 +69,10 @@ class OutputNames:
 
         The remaining candidates become `spare_names`, in case another process takes the chosen name first.
         """
+        # A video that could not be identified has no outputs, and an ID from the user is never changed.
         if task.identity is None or task.video.id is not None:
             return task
-        if task.identity.is_stills and task.is_local:
+        if task.identity.is_stills and task.is_local:  # may be a symlink to a folder of frames
             task = self._choose_link_or_target(task)
         candidates = self._list_candidate_names(task)
         if not candidates:
@@ -105,6 +106,7 @@ class OutputNames:
         return name
 
     def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
+        """Warn, once per run, that a video is saved as `name` because another video has outputs named `taken`."""
         # Repeated file names within one list are normal. Warn only if an earlier run took the name.
         if not self._warns or taken.casefold() in self._assigned_names:
             return
@@ -137,7 +139,7 @@ class OutputNames:
             return task
         if self._file_name_counts[task.identity.name] > 1 and task.name not in self._list_names_at_path(task):
             return named_after_target
-        return replace(task, spare_names=(name,))
+        return replace(task, spare_names=(name,))  # the target's name is the fallback if the link's name is taken
 
     def _has_outputs_of(self, task: Task, target: Path) -> bool:
         """Return whether the outputs under one of a task's names belong to the folder `target`, or to a link to it."""
@@ -184,6 +186,8 @@ class OutputNames:
         """Return a task's possible output names in order of preference, or [] if only `task.name` is possible.
 
         For `videos/2024/a.MOV`, they are `2024/a`, `2024/a.MOV`, and a name with a hash of the entire path.
+
+        Archive members (`task.packed`) and series of images have their own rules.
         """
         assert task.identity is not None
         if task.packed is not None and self._run.input_root is None:
@@ -233,9 +237,10 @@ class OutputNames:
     def _is_free(self, name: str, task: Task) -> bool:
         """Return whether a task may take an output name. Letter case is ignored, as on macOS and Windows."""
         folded = name.casefold()
+        # Colliding names differ but would share a file, as `v` and `v_end` share `v_end_timestamps_ms.npy`.
         if not self._assigned_names.isdisjoint([folded, *get_colliding_names(folded)]):
             return False
-        holders = self._known.list_holders(name)
+        holders = self._known.list_holders(name)  # the videos that already have outputs under this name
         if not holders:
             return not any(map(self._known.list_holders, get_colliding_names(folded)))
         # A name that has outputs is available only to the same video, after it was moved or copied.

@@ -235,6 +235,7 @@ class UpdateDecider:
         """The last step of `decide`: replace EXTRACT with COPY if the same content has outputs under another name."""
         if self.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
             return decision
+        # `known` indexes the videos of the output folder. `origin` is this video's old file, if it was moved.
         origin = self.known.find_origin(decision.task)
         former_paths = () if origin is None else tuple(origin.metadata.known_paths)
         task = replace(decision.task, former_paths=former_paths)
@@ -243,11 +244,11 @@ class UpdateDecider:
             action = actions[extractor.name]
             # With a segment table, identical files may have different segments, so their outputs are not reused.
             if action.verb is Verb.EXTRACT and extractor.table is None:
-                label = self.provenance[extractor.name].model_label
+                model_label = self.provenance[extractor.name].model_label
                 if extractor.vf_is_deterministic:
-                    names = self.known.list_names(task, label)
-                else:
-                    names = self.known.list_former_names(task, origin, label)
+                    names = self.known.list_names(task, model_label)
+                else:  # results vary, so reuse only this video's outputs from before a rename, and not a copy's
+                    names = self.known.list_former_names(task, origin, model_label)
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)
 
@@ -256,6 +257,7 @@ class UpdateDecider:
         provenance = self.provenance[extractor.name]
         current = task.source_metadata(self.run.source_fps)
         probe = self.legacy.create_probe(task, extractor)
+        # Returned if nothing can be copied. A settings conflict may replace this action below.
         fallback = extract
         for name in names:
             try:
@@ -299,6 +301,7 @@ class UpdateDecider:
         task, outcomes = decision.task, {}
         for name, action in decision.actions.items():
             feature = self.provenance[name].feature
+            # A CONFLICT has an error. SKIP and UPDATE have an existing output, and are both reported as skipped.
             if action.error is not None:
                 outcome = task.failed_outcome(feature, action.error, name)
             elif action.output is not None and action.verb is not Verb.COPY:
@@ -422,9 +425,11 @@ class _WantedOutput:
     def _decide_on_stored(self, stored: ExistingOutput) -> Action:
         """Compare a stored output's video, settings and table cells with the run, and then check its files."""
         saved = stored.metadata.source
+        # Legacy metadata lacks the video's digests, which are stored separately.
         if self.fingerprints is not None:
             saved = self.fingerprints.complete(saved)
         match = compare_sources(saved, self.source, self.content)
+        # The comparison may have tried to hash the video, and failed to read it.
         if isinstance(self.content, Fingerprint) and self.content.error is not None:
             return Action.conflict(_explain_unreadable(self.content))
 
@@ -454,6 +459,7 @@ class _WantedOutput:
         Even with `overwrite`, the output is kept unless an older release computed it incorrectly. An interrupted
         `overwrite` run can therefore resume.
         """
+        # `probe` can open the video, to check whether a bug of an older release has affected it.
         if self.overwrite and self.probe is not None:
             defect = find_legacy_defect(self.probe, finished.features)
             if defect:
@@ -477,7 +483,10 @@ class _WantedOutput:
 def _describe_column_conflict(
     saved: SourceMetadata, source: SourceMetadata, cells: Mapping[str, Any] | None
 ) -> str | None:
-    """Return an error message if the table cells that the model has read from the video's row have changed."""
+    """Return an error message if the table cells that the model has read from the video's row have changed.
+
+    `saved.columns` has the cells that a user's model read during extraction, and `cells` has the row as it is now.
+    """
     changed = []
     if cells is not None:
         changed = list_changed_columns(saved.columns, cells)
@@ -505,6 +514,9 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
 
     An interrupted run's arrays (`is_native`) are replaced, unless they contradict this run. The reference tool's arrays
     count as finished if they match this run. Anything else is a conflict.
+
+    The reference tool is v-iashin/video_features. `probe` opens the video to compare it with the arrays. Without a
+    probe, nothing is compared.
     """
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
@@ -565,6 +577,7 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
 
     removals = []
     for video in index.videos:
+        # `video.sources` has the files under which the video was extracted, starting with its latest name.
         is_deleted = video.is_missing and scope.is_gone(video.sources[0])
         for source in video.sources:
             if is_deleted:
@@ -573,12 +586,12 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
                 removal = Removal(source, gone=source)
             else:
                 continue
-            copies = scope.find_files(source.metadata)
-            if copies is None:  # the folders cannot be read, so any file may still need these outputs
+            copy_paths = scope.find_files(source.metadata)
+            if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
                 continue
-            if not is_deleted:
-                copies.add(video.path)
-            outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copies]
+            if not is_deleted:  # the file under the new name counts as a copy
+                copy_paths.add(video.path)
+            outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copy_paths]
             _add_replaceable_outputs(removal, outputs_by_copy)
             if removal.outputs:
                 removals.append(removal)
@@ -604,7 +617,8 @@ def _add_replaceable_outputs(removal: Removal, outputs_by_copy: Sequence[Sequenc
             replacement = next((own for own in own_outputs if can_replace(own, output)), None)
             if replacement is not None:
                 replacements.append(replacement)
-        if len(replacements) == len(outputs_by_copy):
+        every_copy_has_replacement = len(replacements) == len(outputs_by_copy)  # also true without copies
+        if every_copy_has_replacement:
             removal.outputs.append(output)
             removal.replacements.extend(replacements)
         else:

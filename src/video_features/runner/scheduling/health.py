@@ -47,14 +47,14 @@ class RunHealth:
         self._stop_error: VideoFeaturesError | None = None
 
     def add(self, task: Task, outcomes: Sequence[Outcome]) -> None:
-        """Note the outcomes of a task, before they are logged."""
+        """Count a task's failures, to detect a broken model or machine. Call this before the outcomes are logged."""
         for outcome in outcomes:
             name = outcome.extractor_name
             if outcome.status == "done" and not outcome.reason:  # an output with a reason was copied, not computed
                 self._has_run.add(name)
                 self._failed.pop(name, None)
             if outcome.fault == "model" and name not in self._has_run:
-                if outcome.error == MediaError.__name__:
+                if outcome.error == MediaError.__name__:  # the model ran, but its result was invalid, such as NaN
                     self._add_rejected_start(outcome)
                 else:
                     self._add_failed_start(task, outcome)
@@ -97,12 +97,13 @@ class RunHealth:
     def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:
         """Stop this run if other runs have extracted MAX_STRIKES of the videos that failed here."""
         name = outcome.extractor_name
-        failed = self._failed[name]
+        watched_failures = self._failed[name]
         logged_now = self._get_logged(task, name)
         num_done_elsewhere = 0
-        for earlier, logged_before in failed:
-            logged = self._get_logged(earlier, name, reread=False)
-            if logged is not None and logged is not logged_before and logged.status == "done":
+        for failed_task, logged_at_failure in watched_failures:
+            # The runs share a log. A "done" entry that is newer than our failure comes from another run.
+            logged = self._get_logged(failed_task, name, reread=False)
+            if logged is not None and logged is not logged_at_failure and logged.status == "done":
                 num_done_elsewhere += 1
         if num_done_elsewhere >= MAX_STRIKES:
             self._stop_error = VideoFeaturesError(
@@ -112,8 +113,8 @@ class RunHealth:
                 ),
                 hints=["check the devices and mounts of this machine"],
             )
-        if len(failed) < MAX_WATCHED_FAILURES:
-            failed.append((task, logged_now))
+        if len(watched_failures) < MAX_WATCHED_FAILURES:
+            watched_failures.append((task, logged_now))
 
     def _get_logged(self, task: Task, name: str, *, reread: bool = True) -> LoggedOutcome | None:
         if self._run_log is None:

@@ -91,6 +91,7 @@ def disk_cached(
         @functools.wraps(function)
         def cached(*arguments: Any) -> Any:
             key = None if unless(*arguments) else _cache_key(function, arguments, libraries)
+            # Without a key, nothing is cached. The result still goes through JSON, so that its types are the same.
             if key is None:
                 return json.loads(compute(arguments))
             if key not in in_memory:
@@ -99,7 +100,7 @@ def disk_cached(
             return json.loads(in_memory[key])  # a fresh copy, because the caller may modify it
 
         def compute(arguments: tuple[Any, ...]) -> str:
-            if _cached_only.get():
+            if _cached_only.get():  # inside a `cached_only()` block
                 raise CacheMissError(function.__qualname__)
             try:
                 with signals_blocked():  # an interrupt during PyTorch's import aborts the process

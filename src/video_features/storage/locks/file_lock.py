@@ -43,7 +43,7 @@ def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None) -> Itera
         if not lock.try_acquire():
             on_wait()
             _wait_while_holder_lives(lock, lease_path)
-        lease = Lease(lease_path, LEASE_SECONDS)
+        lease = Lease(lease_path, LEASE_SECONDS)  # its heartbeats show waiting processes that the holder is alive
         try:
             yield
         finally:
@@ -95,6 +95,11 @@ class _Lock:
         self._claims: ClaimManager | None = None  # set once OS locks have turned out to be unsupported
 
     def try_acquire(self) -> bool:
+        """Try to take the lock without waiting, and return whether that succeeded.
+
+        An OS lock is tried first. If the file system does not support locks, this call and all later calls use lock
+        files (`_claims`) instead.
+        """
         if self._claims is None:
             self._resources.close()  # open the file again, in case a user has removed it
             file = self._resources.enter_context(self.path.open("ab"))

@@ -77,7 +77,8 @@ def list_outputs(
         found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
     outputs = list(islice(found, limit))
     # Only a complete listing shows which cached entries are stale.
-    if len(outputs) != limit:
+    is_complete_listing = len(outputs) != limit
+    if is_complete_listing:
         catalog.forget_others([output.entry for output in outputs])
     catalog.save()
     return outputs
@@ -100,9 +101,10 @@ def iter_named_outputs(location: Location, names: Sequence[str], feature: str | 
     The first list is quick, because it tries the paths where a run would write the outputs. The second list comes from
     a search of all folders, and is computed only if the caller asks for it.
     """
-    _recent_catalogs.append(open_catalog(location))
+    _recent_catalogs.append(open_catalog(location))  # keeps the catalog in memory for the next call
     folder = CachedFolder(open_storage(location))
     guessed: list[SavedOutput] = []
+    # A plain feature name, such as `clip`, is also the name of the subfolder with its outputs.
     if feature is not None and feature.isidentifier():
         guessed += _walk_subfolders([folder.get_subfolder(feature)], videos=names, try_default_path=True)
     yield guessed or list(_walk_outputs(folder, videos=names, try_default_path=True))
@@ -133,7 +135,7 @@ def _walk_outputs(
     """Yield the finished outputs in a folder and its subfolders.
 
     Args:
-        seen_ids: See `iter_dataset_outputs`.
+        seen_ids: The IDs of the dataset entries that a parent folder has already yielded.
         videos: If given, outputs with other names may be skipped.
         try_default_path: Do not list a folder that has one of `videos` at the path where a run writes it.
     """
@@ -144,12 +146,13 @@ def _walk_outputs(
                 return
     # Read the version before listing the folder. A file that appears meanwhile then invalidates the cached listing.
     version = _get_folder_version(folder)
-    recalled = _recall_listing(folder, version) if folder.trusts_folders else None
-    if recalled is not None:
-        recalled_outputs, subfolders = recalled
-        yield from recalled_outputs
+    cached_listing = _recall_listing(folder, version) if folder.trusts_folders else None
+    if cached_listing is not None:
+        cached_outputs, subfolders = cached_listing
+        yield from cached_outputs
         yield from _walk_subfolders(subfolders, seen_ids)
         return
+    # A dataset format, such as Parquet, stores many videos per file. The listing of such a folder is not cached.
     has_datasets = any(map(str.endswith, folder.files, repeat(DATASET_SUFFIXES)))
     if has_datasets:
         outputs = list(iter_dataset_outputs(folder, seen_ids))
@@ -222,14 +225,14 @@ def _iter_array_outputs(folder: CachedFolder, version: int | None = None) -> Ite
     """Yield the outputs in a folder that have files per video, with or without a sidecar.
 
     Args:
-        version: The folder's version. If given, the listing is stored in the catalog.
+        version: A number that changes with the folder's files. If given, the listing is stored in the catalog.
     """
     formats = list_formats_by_preference()
     sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
     entries, finished = [], []
     for entry in iter_sidecars(folder, sidecars):
         format = find_array_format(folder, entry, formats)
-        if format is None:
+        if format is None:  # no arrays were found, but their names may differ from the sidecar's in letter case
             entry = respell_like_arrays(folder, entry)
             format = find_array_format(folder, entry, formats)
         entries.append(entry)
@@ -270,16 +273,17 @@ def _find_at_default_path(folder: CachedFolder, video: str) -> list[SavedOutput]
     subfolder, stem = posixpath.split(video)
     parent = CachedFolder(folder.storage, folder.path(subfolder).rstrip("/"))
     # The feature is the name of this folder or of its parent.
-    for name in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
-        entry = read_sidecar(parent, name)
+    for sidecar in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
+        entry = read_sidecar(parent, sidecar)
         if entry is None:
             continue
         if _may_have_dataset(folder):  # the dataset may have the video too, so the folder must be listed
             return []
+        # Look only at this output's files, to avoid listing the entire folder.
         files = _list_declared_files(parent, entry) or parent.restrict_to(list_possible_files(entry)).files
-        view = CachedFolder(folder.storage, parent.name, only_files=(name, *files))
-        format = find_array_format(view, entry, list_formats_by_preference())
-        return [] if format is None else [SidecarOutput(entry, view, format)]
+        restricted_folder = CachedFolder(folder.storage, parent.name, only_files=(sidecar, *files))
+        format = find_array_format(restricted_folder, entry, list_formats_by_preference())
+        return [] if format is None else [SidecarOutput(entry, restricted_folder, format)]
     return []
 
 
@@ -329,6 +333,7 @@ def _find_output_of_file(folder: CachedFolder, name: str) -> SavedOutput:
         return SidecarOutput(entry, folder, format)
     if is_sidecar:
         raise DamagedError.at(location, "not a metadata file of saved features, or damaged")
+    # No sidecar lists the file. It may come from v-iashin/video_features, which writes no sidecars.
     for output in iter_reference_outputs(folder, folder.sorted_files, include=name):
         if name in output.names.values():
             return output
@@ -365,7 +370,7 @@ def is_folder(location: Location) -> bool:
             raise OutputError(f"{location}: {cause}") from None
         return location.is_dir()
     parent, name = split_location(location)
-    is_bucket = str(parent).endswith("/")
+    is_bucket = str(parent).endswith("/")  # the parent of `s3://bucket` is `s3:/`
     if not is_bucket and name in CachedFolder(open_storage(parent)).files:
         return False
     folder = CachedFolder(open_storage(location))

@@ -52,7 +52,7 @@ def _find_nested_sidecars(folder: Path) -> dict[str, str]:
     """Return `{sidecar file name: a subfolder that contains such a file}` for all subfolders of `folder`."""
     if folder in _large_folders:
         return _large_folders[folder]
-    if folder.stat().st_nlink == LEAF_FOLDER_LINKS:
+    if folder.stat().st_nlink == LEAF_FOLDER_LINKS:  # the link count shows that there are no subfolders
         return {}
     subfolders: dict[str, str] = {}
     num_files = 0
@@ -73,11 +73,12 @@ def fits_other_members(root: Location, name: str, path: str) -> bool:
     archives. Finding out requires listing the output folder, so the result is cached for large folders.
     """
     is_plain_name = "/" not in name and "." not in Path(path).stem
+    # Such as `clips/a.left.mp4`, `clips/a.left` and `clips/a`. Empty if the file is not in an archive.
     names = _list_member_names(path)
     if not isinstance(root, Path) or is_plain_name or not names:
         return False
     if is_sample_key(name, path):  # with -r, the name may start with the archive's folders
-        name = min(names, key=len)
+        name = min(names, key=len)  # the shortest name is the sample key, such as `clips/a`
     if name not in names:
         return False
     counts = _member_name_counts.get(root.absolute())
