@@ -385,12 +385,15 @@ class LegacyModuleFinder:
     """An import hook that adds legacy names to current modules, and recreates modules that were moved or removed."""
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        package, _, relative = name.partition(".")
+        """Return an import spec for a module that needs legacy names, or None to leave it to the other finders."""
+        package, _, relative_name = name.partition(".")
         if package != PACKAGE:
             return None
-        is_listed = any(relative in table for table in (ALIASES, MOVED_MODULES, ADAPTERS, SINGLE_FILE_FAMILIES))
-        is_package = relative in _list_parent_packages()
-        if not is_listed and not is_package:
+        has_legacy_names = any(
+            relative_name in table for table in (ALIASES, MOVED_MODULES, ADAPTERS, SINGLE_FILE_FAMILIES)
+        )
+        is_package = relative_name in _list_parent_packages()
+        if not has_legacy_names and not is_package:
             check_not_from_reference(name)
             return None
         # If the module still exists, let the regular finders locate it, and wrap its loader.
@@ -398,7 +401,7 @@ class LegacyModuleFinder:
             if isinstance(finder, LegacyModuleFinder) or not hasattr(finder, "find_spec"):
                 continue
             if (spec := finder.find_spec(name, path, target)) is not None:
-                if is_listed and spec.loader is not None:
+                if has_legacy_names and spec.loader is not None:
                     spec.loader = _AdaptingLoader(spec.loader)  # type: ignore[assignment]
                 return spec
         # The module no longer exists, so create an empty module to hold its legacy names.
@@ -418,10 +421,11 @@ class _AdaptingLoader:
         return None if self._loader is None else self._loader.create_module(spec)
 
     def exec_module(self, module: ModuleType) -> None:
+        """Run the module if it still exists, and add the names that it had in older releases."""
         relative_name = module.__name__.removeprefix(f"{PACKAGE}.")
         if relative_name in MOVED_MODULES:
             vars(module)["__getattr__"] = partial(_import_moved, MOVED_MODULES[relative_name])
-        elif self._loader is None:
+        elif self._loader is None:  # the module no longer exists, and only holds aliases
             vars(module)["__all__"] = list(ALIASES.get(relative_name, ()))
         else:
             self._loader.exec_module(module)
@@ -430,5 +434,6 @@ class _AdaptingLoader:
             vars(module).setdefault("__path__", [])
         if relative_name in ADAPTERS:
             adapter_module, _, function = ADAPTERS[relative_name].partition(":")
-            getattr(importlib.import_module(f"{PACKAGE}._compat.{adapter_module}"), function)(module)
+            adapt = getattr(importlib.import_module(f"{PACKAGE}._compat.{adapter_module}"), function)
+            adapt(module)
         add_legacy_names(module.__name__)

@@ -27,6 +27,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
         )
     dropped = {"configuration"}  # a hash, not a setting
     if provenance.settings.get("segments"):
+        # Segmentation does not affect the model. Also drop the segmenter's settings, such as `speech.language`.
         dropped |= {"segments", "per", SHOTS, SPEECH}
     requested = provenance.requested_settings
     settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
@@ -39,7 +40,8 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
     local_files: dict[str, str] = {}
     for key, weights in provenance.weights.items():
         # `source` is a URL or the path as the user gave it, which may be relative.
-        if weights.source and weights.file.endswith(weights.source):
+        is_local_file = weights.source and weights.file.endswith(weights.source)
+        if is_local_file:
             path = Path(weights.file)
             if verify_weights(path, Weights(path=path)) != weights.sha256:
                 raise SettingsError(f"{path} has changed since the {provenance.model_label} features were extracted")

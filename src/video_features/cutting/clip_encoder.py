@@ -71,10 +71,10 @@ class VideoClipEncoder:
                 self._write(selected)
         if self._output is None:
             raise empty_range_error(self._source, "frame", self.sampler.track.end_seconds)
-        count = self.sampler.num_selected
-        if self._settings.frames is not None and count < self._settings.frames:
+        num_frames = self.sampler.num_selected
+        if self._settings.frames is not None and num_frames < self._settings.frames:
             self.discard()
-            return TooShort(count)
+            return TooShort(num_frames)
         self._output.finish()
         if self._output.has_clipped_audio:
             self._source.warnings.add(
@@ -82,7 +82,9 @@ class VideoClipEncoder:
             )
         if any(self.sampler.warnings()):
             self._source.warnings.add("the video timestamps have a gap, during which a clip displays one frame")
-        return WrittenClip(self._path, self._output.suffix, float(self._output.start), float(self._output.end), count)
+        return WrittenClip(
+            self._path, self._output.suffix, float(self._output.start), float(self._output.end), num_frames
+        )
 
     def discard(self) -> None:
         with log_and_ignore(FFMPEG_ERRORS, log, "Cannot close %s", self._path):
@@ -150,19 +152,20 @@ class _Output:
         settings: CutSettings,
         audio: AudioReader | None,
     ) -> None:
+        """Open the clip's file, and create its video and audio encoders. The frame `first` determines the format."""
         self.start = self.end = first.seconds
         self.frames = 0
         self.formatter = formatter
         self._fps = fps
         template = formatter.convert(first)
-        options = {"crf": f"{settings.crf:g}", "preset": settings.preset}
-        codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
-        self.suffix = ".mov" if codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
+        video_options = {"crf": f"{settings.crf:g}", "preset": settings.preset}
+        audio_codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
+        self.suffix = ".mov" if audio_codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
         self.container = open_output(path, self.suffix)
-        self._video = VideoEncoder(self.container, template, fps, options, pixel_aspect=formatter.pixel_aspect)
+        self._video = VideoEncoder(self.container, template, fps, video_options, pixel_aspect=formatter.pixel_aspect)
         self._audio: _AudioWriter | None = None
         if audio is not None:
-            encoder = AudioEncoder(self.container, audio.rate, audio.track.layout, codec)
+            encoder = AudioEncoder(self.container, audio.rate, audio.track.layout, audio_codec)
             self._audio = _AudioWriter(audio, encoder, self.start)
 
     @property
@@ -208,9 +211,9 @@ class _AudioWriter:
         Without `partial`, only a full second is written.
         """
         raise_if_stopped()
-        full = self._position + self._reader.rate
-        stop = min(full, round(until * self._reader.rate))
-        if stop <= self._position or (stop < full and not partial):
+        full_second_stop = self._position + self._reader.rate  # positions count audio samples
+        stop = min(full_second_stop, round(until * self._reader.rate))
+        if stop <= self._position or (stop < full_second_stop and not partial):
             return False
         self.encoder.write(self._reader.read(self._position, stop), self._position - self._first, self._reader.rate)
         self._position = stop

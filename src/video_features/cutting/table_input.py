@@ -27,7 +27,10 @@ TableInput = PathLike | SegmentRow | Iterable[SegmentRow]
 def read_rows(
     table: TableInput, source_fps: float | None, video_root: PathLike | None, precut: bool | None = None
 ) -> Sequence[SegmentRow]:
-    """Return the rows with the paths to open. Raises SettingsError if the table is invalid."""
+    """Return a table's rows, with their paths resolved against `video_root`. Raises SettingsError if it is invalid.
+
+    `precut` means that each file is already cut to its row's time range, so the row's times are dropped.
+    """
     root = None if video_root is None else VideoRoot(os.fspath(video_root))
     if isinstance(table, str | os.PathLike):
         rows = _read_file(os.fspath(table), source_fps, video_root, precut)
@@ -68,6 +71,7 @@ def _read_file(
 
 
 def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None) -> Sequence[SegmentRow]:
+    """Validate rows that were passed as Python objects, and resolve their paths against the folder `root`."""
     rows: list[Any] = list(table) if isinstance(table, Iterable) else [table]
     for row in rows:
         if not isinstance(row, SegmentRow):
@@ -76,10 +80,10 @@ def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None)
             )
     if root is None:
         return rows
-    if root.fields:
+    if root.fields:  # placeholders, as in `videos/{youtube_id}.mp4`
         raise SettingsError(
             Message("{video_root} can be a pattern only for a table in a file"), hints=["give a folder"]
         )
     paths = [root.find(root.join(str(row.path))) for row in rows]
-    moved = root.find_moved()
+    moved = root.find_moved()  # {missing path: a file of the same name in another folder}
     return [replace(row, path=moved.get(path, path)) for row, path in zip(rows, paths, strict=True)]

@@ -149,7 +149,7 @@ def _parse_uniform(cells: Sequence[Any]) -> list[Any] | None:
     values = []
     for cell in cells:
         value = parse_cell(cell) if isinstance(cell, str) else cell
-        if isinstance(cell, TextCell) or isinstance(value, str):
+        if isinstance(cell, TextCell) or isinstance(value, str):  # a TextCell is explicitly marked as text
             return None
         values.append(value)
     types = {type(value) for value in values if value is not None}
@@ -178,6 +178,7 @@ class SegmentFile:
     """
 
     def __init__(self, file: str, source_fps: float | None = None) -> None:
+        """Read the segments of a table or label file, and index them by video name. Raises SettingsError."""
         try:
             videos, self.is_label_file = read_segments(file, source_fps)
         except SettingsError as error:
@@ -187,7 +188,7 @@ class SegmentFile:
             raise SettingsError(error, hints=[f"expected {expected}"]) from None  # perhaps a typo, such as `shot`
         if not videos:
             raise SettingsError(Message("{segments}: has no segments", segments=file))
-        self.fits_any_video = self.is_label_file
+        self.fits_any_video = self.is_label_file  # a label file, such as subtitles, names no video
         self._file = file
         self._source_fps = source_fps
         self._segments = defaultdict[str, list[Segment]](list)  # by the video's name in the table
@@ -199,6 +200,7 @@ class SegmentFile:
             for stem in list_stems(name):
                 self._names_by_stem[stem].add(name)
                 self._names_by_ending[_get_folder_name(name), stem].add(name)
+        # Identify the table by a hash of its videos and time ranges, which does not depend on the file's name.
         self.name = f"table {short_hash(str(sorted(video.location for video in videos)), 16)}"
 
     def check_unambiguous(self, videos: Iterable[Video]) -> None:
@@ -225,24 +227,29 @@ class SegmentFile:
             for stem in stems:
                 if is_folder_listed:
                     names.update(self._names_by_ending.get((folder, stem), ()))
-                    names.update(self._names_by_ending.get(("", stem), ()))
+                    names.update(self._names_by_ending.get(("", stem), ()))  # names without a folder
                 else:
                     names.update(self._names_by_stem.get(stem, ()))
         return VideoNames(files).match_all(sorted(names))
 
     def _match_source(self, source: MediaSource) -> dict[str, Match]:
-        """Find the table's names for a video. Try its path as given, then its resolved path, then symlinks to it."""
+        """Return {video name in the table: its match} for the names that may refer to this source.
+
+        Tries the source's path as given, then its resolved path, and then the table's paths that are symlinks to it.
+        """
         address = display_location(source.identity.address)
         # A pipe has no path, so tables refer to it by its output name.
         given_path = source.identity.name if source.location == PIPE_LOCATION else source.location
         matches = self._match([describe_file(address, given_path)])
-        target = describe_file(canonical_location(address))
+        resolved_file = describe_file(canonical_location(address))
         if not any(match.videos for match in matches.values()):
-            matches = self._match([target])
-        if any(match.videos and not match.is_foreign for match in matches.values()):
+            matches = self._match([resolved_file])
+        # A foreign match shares only the end of its path with the video, so a symlink to the video is preferred.
+        has_reliable_match = any(match.videos and not match.is_foreign for match in matches.values())
+        if has_reliable_match:
             return matches
-        links = self._names_by_target.get(target.path, [])
-        return {name: Match([target]) for name in links} or matches
+        symlink_names = self._names_by_target.get(resolved_file.path, [])
+        return {name: Match([resolved_file]) for name in symlink_names} or matches
 
     @cached_property
     def _names_by_target(self) -> dict[str, list[str]]:

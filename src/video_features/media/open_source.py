@@ -107,6 +107,7 @@ def _open_url(location: str, identity: Identity, fps: float | None, segment: Seg
 
 
 def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
+    """Open a video file or a folder of frames that is stored in an archive."""
     try:
         files = packed.list_files()
         packed.verify()
@@ -155,7 +156,7 @@ def _open_file(
     with suppress(OSError):  # FFmpeg reports the error when it opens the file
         head = read_first_bytes(file, SNIFF_BYTES)
     _check_not_archive(head, identity.location)
-    if pointer := describe_pointer(head):
+    if pointer := describe_pointer(head):  # a Git LFS or git-annex pointer in place of the video
         raise MediaError(f"{identity.location}: {pointer}")
     if head.startswith(np.lib.format.MAGIC_PREFIX):
         return _open_npy(file, identity, fps, segment)

@@ -202,19 +202,22 @@ class HfVideo(TransformersModel, ClipModel):
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
+        # For an unknown architecture, the default output is a guess, unless the user has selected the output.
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
         selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
         if selection.modules:  # hooks read the submodules later, so build the model with its default output
             selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)
-        pool, frames = selection.pool, settings.stack_size
+        pool, clip_length = selection.pool, settings.stack_size
         frames_per_step = info["frames_per_step"]
-        _check_pool(settings.model_name, selection, self.traits, Window(frames, settings.step_size), frames_per_step)
+        _check_pool(
+            settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
+        )
         load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
-        size = get_input_size(self.transform, info["size"])
+        input_size = get_input_size(self.transform, info["size"])
         self._selection = selection
-        self._outputs = _describe_outputs(self, selection, frames, size)
+        self._outputs = _describe_outputs(self, selection, clip_length, input_size)
         self.dimension = check_pooled_shape([output.layout for output in self._outputs], selection, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
@@ -264,31 +267,35 @@ def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
 def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
     """Fill in the encoder's default pooling, clip length and frame rate. Raises SettingsError if one is unknown."""
     name = settings.model_name
-    size = settings.stack_size or declared_frames
-    if size is None:
+    clip_length = settings.stack_size or declared_frames
+    if clip_length is None:
         raise SettingsError(
             f"{name} does not declare a number of frames", hints=[Hint("if it is a video encoder, give {stack_size}")]
         )
     fps = settings.extraction_fps
+    # Use the encoder's own frame rate, unless the user's settings already determine which frames are sampled.
     if fps is None and settings.extraction_total is None and "extraction_fps" not in list_unused_settings(settings):
         if traits.fps is None:
             raise SettingsError(f"the frame rate for {name} is not known", hints=[Hint("give {extraction_fps}")])
-        fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
+        fps = traits.fps(max(2, clip_length))  # TimeSformer's rate would be 0 for a single frame
     pool = settings.pool
     if not pool:
         pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
-    return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
+    return replace(
+        settings, pool=pool, stack_size=clip_length, step_size=settings.step_size or clip_length, extraction_fps=fps
+    )
 
 
 def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, window: Window, tubelet: int) -> None:
     """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
     pool = selection.pool
     # A video-text model supports only pool="embedding", and no other model supports that value.
-    if (pool == "embedding") != traits.has_text_encoder:
-        others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
+    wants_embedding = pool == "embedding"
+    if wants_embedding != traits.has_text_encoder:
+        supported_pools = "embedding" if traits.has_text_encoder else "mean, step or tokens"
         raise SettingsError(
             Message("{pool}: {} has no such output", name, pool=pool),
-            hints=[Hint("give {}, or leave {pool} out", others)],
+            hints=[Hint("give {}, or leave {pool} out", supported_pools)],
         )
     if pool == "embedding" and selection.has_layers:
         cause = Message("{}: {} only outputs its final embedding", selection.setting, name)

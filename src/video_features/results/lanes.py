@@ -96,16 +96,17 @@ class LaneBuilder:
     def build(
         self, max_bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
     ) -> list[Lane]:
-        """Return the lanes from `start` to `end` seconds.
+        """Return the lanes (horizontal strips of the timeline) from `start` to `end` seconds.
 
-        `palettes` lets videos share colors. A missing palette is fitted on this video and added to the dict.
+        The time steps are grouped into at most `max_bins` bins. `palettes` lets videos share colors. A missing palette
+        is fitted on this video and added to the dict.
         """
         first = self._find_step(start)
         num_steps = len(self._edges) - 1
         stop = min(num_steps, int(np.searchsorted(self._edges, end, "left")))
         stop = max(stop, first + 1)  # at least one step
         num_bins = min(max_bins, stop - first)
-        bounds = np.linspace(first, stop, num_bins + 1).astype(np.intp)
+        bounds = np.linspace(first, stop, num_bins + 1).astype(np.intp)  # the bin edges, as step indices
         features = self._features
         if SHOTS in features.values:
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
@@ -175,10 +176,13 @@ class LaneBuilder:
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 
     def _iter_curve_lanes(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
-        """Yield the curves of one array, if it has any: flow magnitude, quality measures or class probabilities."""
+        """Yield the curves of one array, if it has any: flow magnitude, quality measures or class probabilities.
+
+        `bounds` are the edges of the bins, as time step indices. Each curve has one value per bin.
+        """
         values = self._features.values[key]
         edges = self._edges[bounds]
-        is_exact = bool(np.diff(bounds).max() == 1)
+        is_exact = bool(np.diff(bounds).max() == 1)  # every bin has a single time step
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
@@ -186,7 +190,8 @@ class LaneBuilder:
             measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
             for name, measure in measures.items():
                 if not np.isnan(measure).all():  # the loudness of a video without audio
-                    means = np.add.reduceat(measure, bounds[:-1] - bounds[0]) / np.diff(bounds)
+                    bin_sums = np.add.reduceat(measure, bounds[:-1] - bounds[0])
+                    means = bin_sums / np.diff(bounds)
                     yield Lane(name, edges, curves={name: means}, unit=MEASURE_UNITS[name], is_exact=is_exact)
         elif key in self._classes:
             peaks = self._classes[key].get_peaks(bounds, max_classes)
@@ -237,15 +242,20 @@ class _ClassProbabilities:
         self._labels = list(class_ids)
 
     def get_peaks(self, bounds: Indices, max_classes: int | None) -> dict[str, Floats]:
-        """Return the top classes, each with its maximum probability per bin."""
+        """Return the top classes, each with its maximum probability per bin.
+
+        Bin k covers the time steps from `bounds[k]` up to `bounds[k + 1]`. `_table` has one (step, class, probability)
+        row per predicted class, sorted by step.
+        """
         first, stop = np.searchsorted(self._table["step"], bounds[[0, -1]])
         table = self._table[first:stop]
-        class_ids, inverse = np.unique(table["class"], return_inverse=True)
+        class_ids, class_indices = np.unique(table["class"], return_inverse=True)
         peaks = np.zeros((len(class_ids), len(bounds) - 1), np.float32)
         bins = np.searchsorted(bounds, table["step"], "right") - 1
-        np.maximum.at(peaks, (inverse, bins), table["probability"])
+        np.maximum.at(peaks, (class_indices, bins), table["probability"])
         # Rank the dominant classes by total probability, and the rest by their peak, so that brief events show too.
-        order = np.argsort(-np.bincount(inverse, table["probability"]), kind="stable")
+        total_probabilities = np.bincount(class_indices, table["probability"])
+        order = np.argsort(-total_probabilities, kind="stable")
         rare = order[NUM_DOMINANT_CLASSES:]
         order[NUM_DOMINANT_CLASSES:] = rare[np.argsort(-peaks[rare].max(axis=1), kind="stable")]
         return {self._labels[class_ids[index]]: peaks[index] for index in order[:max_classes]}

@@ -108,7 +108,7 @@ class Run(Generator[Outcome, None, None]):
             raise RuntimeError(f"this run was stopped; call {self._name}(…) again, which skips finished outputs")
         if self._summary is None:
             self._progress = progress
-            unsaved = []
+            unsaved = []  # without an output folder (`_root`), the features are returned in the summary
             for outcome in self:
                 if self._root is None and outcome.features is not None and outcome.status != NOT_APPLICABLE:
                     unsaved.append(outcome.features)
@@ -120,7 +120,7 @@ class Run(Generator[Outcome, None, None]):
         try:
             if self._state == "not started":
                 self._state = "started"
-                self._finalizer.detach()
+                self._finalizer.detach()  # cancel the warning about a run that was never started
                 self._counter = self._create_counter()  # the elapsed time counts from here
                 self._outcomes = self._start(self._progress)
             outcome = next(self._outcomes)

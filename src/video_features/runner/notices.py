@@ -71,6 +71,7 @@ class RunNotices:
             self._warn_about_kept_outputs()
 
     def _warn_about_kept_outputs(self) -> None:
+        """Warn that `overwrite` has recomputed nothing, because the saved outputs already match the run."""
         assert self._run.output_path is not None
         folders = [join_location(self._run.output_path, get_model_folder(one)) for one in self._provenance.values()]
         where = escape_unprintable(" and ".join(map(display_location, folders)))

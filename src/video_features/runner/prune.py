@@ -69,6 +69,7 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
                     by_dataset[output.dataset.format, output.model_label].append((removal, output))
                 elif isinstance(output, SidecarOutput):
                     _remove_files(output, storage, claims)
+    # Outputs in sharded datasets share their files, so they are removed together, once per dataset.
     for (format, _), entries in by_dataset.items():
         _remove_from_dataset(DatasetSink(run.output_path, format), entries, scope, run.claim_seconds)
     return removed

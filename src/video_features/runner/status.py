@@ -132,7 +132,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     groups = list_run_groups(RunLog(root))
     index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
     counted = [_count_videos(group, index, verify=verify) for group in groups]
-    open_catalog(root).save()
+    open_catalog(root).save()  # cache the metadata that was read, for the next command
     names = get_extractor_names(groups)
     for group, (report, _) in zip(groups, counted, strict=True):
         report.extractor_name = names.get(group.provenance.model_label, report.feature)
@@ -158,7 +158,7 @@ def _select_reports(counted: Sequence[tuple[Status, int]]) -> list[Status]:
             report.done += num_missing
             report.notes.append(f"moved or deleted after extraction: {pluralize(num_missing, 'video')}")
         if report.done or not is_superseded:
-            make_plain(report, "failed", "conflicting", "notes")
+            make_plain(report, "failed", "conflicting", "notes")  # converts the messages in these fields to strings
             reports.append(report)
     return reports
 
@@ -261,6 +261,8 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     run = replace(latest.settings, verify=verify)
     sink = create_sink(run, cache_listings=True)
     rerun = _Rerun(group, index, sink, provenance, run)
+    # Count in three stages, cheapest first: finished videos that are unchanged at their recorded paths, then other
+    # videos that a rerun would skip, and then the rest, which need a rerun's full decision.
     unsettled = _count_settled(report, group, index, rerun)
     undecided: list[ExpectedVideo] = []
     num_missing = 0
@@ -332,6 +334,8 @@ class _Rerun:
         self._label = provenance.model_label
         self._source_fps = run.source_fps
         self._fingerprints = LegacyFingerprints(sink.storage)
+        # Runs may differ in the extra files that they save beside the features. Build one check for finished outputs
+        # per set of extra files, and index the checks by run.
         self._rules = {
             extras: FinishedOutputCheck(provenance, extras, run) for extras in map(self._get_extras, group.runs)
         }
@@ -346,8 +350,8 @@ class _Rerun:
             return False
         for output in expected.outputs:
             if output.stored_metadata is None or not output.stored_metadata.source.is_local:
-                continue
-            if self._passes_skip_rule(output, expected.run):
+                continue  # only outputs of local videos are judged here; `decide` handles the rest
+            if self._passes_skip_rule(output, expected.run):  # the quick check: same settings, and intact files
                 return True
             # With `source_fps`, the frame rate of an existing video must be compared too, which is left to `decide`.
             if expected.saved_video.is_missing or self._source_fps is None:
@@ -365,6 +369,7 @@ class _Rerun:
         return get_claim_holder(self._sink, task.name, self._provenance)
 
     def _decide_task(self, extras: ExtraFiles, task: Task) -> tuple[Task, Action]:
+        """Return the task with the action that a rerun would take, given the output saved under the task's name."""
         if task.error is not None:
             return task, Action.conflict(task.error)
         source = task.source_metadata(self._source_fps)

@@ -57,7 +57,8 @@ class ModelRunner:
         self._max_batch_size = sys.maxsize
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
         self._start_conversion: StartConversion | None = None
-        self.forecast = InputForecast()
+        self.forecast = InputForecast()  # estimates how many inputs remain, to decide whether converting pays off
+        # A first run stays in PyTorch unless more than `first_run_inputs` inputs remain.
         if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
             log.debug("%s has never run, so it starts in PyTorch and is converted to OpenVINO later", spec.model)
             self._unconverted_model = spec.build()
@@ -164,7 +165,10 @@ class ModelRunner:
     def _run_splitting(
         self, runtime: Runtime, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None
     ) -> Iterator[tuple[int, T]]:
-        """Run the inputs, halving the batch size while memory runs out. Yield each batch's unpadded size and result."""
+        """Run the inputs, halving the batch size while memory runs out. Yield each batch's unpadded size and result.
+
+        If the runtime needs a fixed batch size, a short batch is padded to `size` by repeating its last input.
+        """
         start = 0
         while start < len(inputs):
             batch = inputs[start : start + self._max_batch_size]

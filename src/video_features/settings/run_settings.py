@@ -161,7 +161,9 @@ class RunSettings:
         check_choices(self)
         check_bounds(self)
         self._check_engine()
-        if (self.layout == "mirror") != (self.input_root is not None):
+        is_mirrored = self.layout == "mirror"
+        has_input_root = self.input_root is not None
+        if is_mirrored != has_input_root:
             raise SettingsError(Message("{layout} and {input_root} must be given together", layout="mirror"))
         if self.device is not None and self.devices is not None:
             raise SettingsError(Message("{device} and {devices} are mutually exclusive: give only one of them"))

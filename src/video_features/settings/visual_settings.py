@@ -316,15 +316,15 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
     """
     if len(resize) == 2:
         covers = resize[0] >= crop[0] and resize[1] >= crop[1]
-        larger = f"{max(resize[1], crop[1])}x{max(resize[0], crop[0])}"
+        suggested_size = f"{max(resize[1], crop[1])}x{max(resize[0], crop[0])}"
     else:
         covers = resize[0] >= min(crop)
-        larger = str(max(crop))
+        suggested_size = str(max(crop))
     if not covers:
         size = "x".join(map(str, reversed(resize)))
         raise SettingsError(
             Message("{resize}: smaller than the crop of {}x{} pixels", crop[1], crop[0], resize=size),
-            hints=[Hint("give a larger size, such as {resize}", resize=larger)],
+            hints=[Hint("give a larger size, such as {resize}", resize=suggested_size)],
         )
 
 
@@ -400,9 +400,9 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
         return None
     min_gap = get_shared(settings, "min_gap_seconds")
     max_gap = get_shared(settings, "max_gap_seconds")
-    min_gap_origin = Message("{min_gap_seconds}", min_gap_seconds=min_gap or 0)
+    min_gap_origin = Message("{min_gap_seconds}", min_gap_seconds=min_gap or 0)  # for the error message
     fps = getattr(settings, "extraction_fps", None)
-    if fps is not None and 1 / fps > (min_gap or 0):
+    if fps is not None and 1 / fps > (min_gap or 0):  # frames cannot be closer than the sampling interval
         min_gap = 1 / fps
         min_gap_origin = Message("the {:g} s between frames at {extraction_fps}", 1 / fps, extraction_fps=fps)
     if min_gap is None:

@@ -55,6 +55,7 @@ def describe_url_error(error: BaseException, url: str) -> str:
 
 
 def _http_options() -> dict[str, Any]:
+    """Return the options for fsspec's HTTP file system: timeouts, proxies and certificates."""
     import aiohttp
     from yarl import URL as ParsedURL
 

@@ -245,6 +245,10 @@ class GuardedFolder:
     def __init__(
         self, root: PathLike, command: str, guard: WriteGuard, recognize: Callable[[Storage, str], bool]
     ) -> None:
+        """Open the folder `root` and, if it is local, read its journal: the list of files that `command` wrote.
+
+        `recognize` returns whether the command wrote a file that is not in the journal, judging by its content.
+        """
         location = _parse_destination(root)
         warn_if_named_like_a_file(location)
         self.storage = open_storage(location)
@@ -266,7 +270,11 @@ class GuardedFolder:
 
     @contextmanager
     def write(self, name: str) -> Iterator[Path]:
-        """Check a file, yield a temporary path, and rename the file into place if the block succeeds."""
+        """Yield a temporary path, and rename it to `name` if the block succeeds.
+
+        Raises an error if `name` may not be overwritten. The new file is recorded in the folder's journal, so that
+        later runs know that they may replace it.
+        """
         self.check(name)
         with self.storage.atomic_write(name) as temporary:
             yield temporary

@@ -73,6 +73,7 @@ class ViewerApi:
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
+        # Take one feature per embedding space, with visual models first.
         searchable = sorted((group[0] for group in contents.spaces.values()), key=lambda item: not item.is_visual)
         return {
             "version": version,
@@ -221,9 +222,10 @@ class SegmentLane:
             log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
 
     def iter_ranges(self, contents: FolderContents, video: VideoItem, video_seconds: float) -> Iterator[LabeledRange]:
-        """Yield a video's time ranges by start time.
+        """Yield a video's labeled time ranges, sorted by start time.
 
-        Each range goes into the first layer where it overlaps no other.
+        Overlapping ranges are stacked in layers: each range goes into the first free layer, or else into the last
+        layer.
         """
         rows = self._get_rows_by_video(contents).get(video, [])
         layer_ends: list[float] = [0.0] * MAX_LAYERS
@@ -311,6 +313,7 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
 
 
 def _feature_summary(item: FeatureItem) -> JsonObject:
+    """Return a feature's item in the details of a video. Settings that are unset or off are omitted."""
     num_steps = None
     with suppress(OutputError):  # reported with the lanes
         num_steps = item.num_steps

@@ -70,11 +70,13 @@ def _fetch(url: str, part: Path) -> None:
     failure = ""
 
     def fetch_rest() -> None:
+        """Try once to download the remaining bytes. If another attempt may help, raise RetryableError."""
         nonlocal failure
-        if failure:
+        if failure:  # the previous attempt's error message
             log.info("%s: %s; resuming from %d bytes", display_location(url), failure, _get_size(part))
         try:
-            if _fetch_rest(url, part):
+            is_complete = _fetch_rest(url, part)
+            if is_complete:
                 return
             retryable = RetryableError("connection lost")
         except urllib.error.HTTPError as error:

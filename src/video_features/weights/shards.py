@@ -62,7 +62,9 @@ def tensors_by_shard(index: Path) -> dict[Path, set[str]]:
             f'{index}: expected an index of shards, {{"weight_map": {{TENSOR: FILE, …}}}}; download or copy it again'
         )
     for name in names:
-        if name in ("", "..") or "\\" in name or Path(name).name != name or name.endswith(INDEX_SUFFIX):
+        # A shard must be a file in the index's own folder, and must not be another index.
+        is_invalid_name = name in ("", "..") or "\\" in name or Path(name).name != name or name.endswith(INDEX_SUFFIX)
+        if is_invalid_name:
             raise WeightsError(f"{index}: names the shard {name!r}; expected the name of a file in the same folder")
     tensors: dict[Path, set[str]] = {index.with_name(name): set() for name in names}
     for tensor, name in weight_map.items():
@@ -159,19 +161,19 @@ def _download_shards(repository: str, index: Path) -> None:
     from huggingface_hub.errors import EntryNotFoundError, HfHubHTTPError
 
     commit, *folders = index.parent.relative_to(repository_folder(repository) / "snapshots").parts
-    names = ["/".join([*folders, shard.name]) for shard in tensors_by_shard(index) if not shard.is_file()]
-    if not names:  # only the index was damaged
+    missing_names = ["/".join([*folders, shard.name]) for shard in tensors_by_shard(index) if not shard.is_file()]
+    if not missing_names:  # only the index was damaged
         return
-    size = ""
+    size_note = ""
     try:  # check that all shards exist before starting a download that may take an hour
-        urls = [hf_hub_url(repository, name, revision=commit) for name in names]
-        size = f" ({sum(get_hf_file_metadata(url).size or 0 for url in urls) / 1e6:.1f} MB)"
+        urls = [hf_hub_url(repository, name, revision=commit) for name in missing_names]
+        size_note = f" ({sum(get_hf_file_metadata(url).size or 0 for url in urls) / 1e6:.1f} MB)"
     except EntryNotFoundError as error:
         raise WeightsError(
             f"{repository} lacks a shard that its {index.name} names ({one_line_message(error)})"
         ) from error
     except HfHubHTTPError:  # the Hub may be busy, and the download retries
         pass
-    log.info("Downloading %d shards of %s from the Hugging Face Hub%s", len(names), repository, size)
-    for name in names:
+    log.info("Downloading %d shards of %s from the Hugging Face Hub%s", len(missing_names), repository, size_note)
+    for name in missing_names:
         download_hub_file(repository, name, revision=commit)

@@ -145,9 +145,9 @@ def classify(
     feature_sets = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()
-    known = Labels(index)
+    known_labels = Labels(index)
     if labels is not None:
-        known = read_labels(
+        known_labels = read_labels(
             labels,
             index,
             label_column=label_column,
@@ -160,20 +160,20 @@ def classify(
     if classifier is None:
         chosen = _train(
             feature_sets,
-            known,
+            known_labels,
             LinearProbe(balance) if method == "linear" else NearestNeighbors(neighbors),
             key=key,
             folds=folds,
-            per=_resolve_per(per, known),
+            per=_resolve_per(per, known_labels),
             background=None if background in (None, "") else str(background),
             overlap=overlap,
             smooth_seconds=smooth_seconds,
             progress=progress,
         )
     else:
-        chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known, overlap, progress)
+        chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known_labels, overlap, progress)
 
-    videos = _select_videos_to_predict(chosen.feature_set, known, predict)
+    videos = _select_videos_to_predict(chosen.feature_set, known_labels, predict)
     if smooth_seconds is None:
         smooth_seconds = chosen.classifier.smooth_seconds
     predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
@@ -183,13 +183,13 @@ def classify(
         folds=chosen.folds,
         predictions=predictions,
         num_predicted=len({video.source for video in videos}),
-        warnings=(*known.warnings, *chosen.warnings),
+        warnings=(*known_labels.warnings, *chosen.warnings),
         classifier=chosen.classifier,
         _guard=guard,
         num_held_out=chosen.num_held_out,
         group=group,
     )
-    for warning in [*known.warnings, *chosen.warnings]:
+    for warning in [*known_labels.warnings, *chosen.warnings]:
         log.warning(to_message(warning).map_text(escape_unprintable))
     _save_files(result, output, figure, save_classifier)
     return result
@@ -287,11 +287,13 @@ def _train(
     usable = _select_usable(all_samples, labels.warnings)
     warnings = list(_iter_sample_caveats(all_samples, usable))
 
-    tests: dict[str, Samples] = {}
+    test_samples: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}
     if held_out.ranges:
-        tests = {name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()}
-        evaluations = _test_features(usable, tests, method, warnings)
+        test_samples = {
+            name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()
+        }
+        evaluations = _test_features(usable, test_samples, method, warnings)
         if len(evaluations) > 1:
             warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
@@ -299,6 +301,7 @@ def _train(
         results = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
         evaluations = [evaluation for evaluation in results if evaluation is not None]
     evaluations.sort(key=lambda evaluation: (-evaluation.balanced_accuracy, -evaluation.accuracy))
+    # If nothing could be evaluated, there must be only one feature to choose.
     best = usable[evaluations[0].feature] if evaluations else _get_only_feature(list(usable.values()))
 
     classes, targets = np.unique(best.labels, return_inverse=True)
@@ -314,10 +317,12 @@ def _train(
         training_videos=sorted(hash_videos(best).values()),
     )
     num_held_out = 0
-    if tests:
-        num_held_out = len(tests[best.name].videos)
-        warnings += _iter_held_out_caveats(classifier, tests[best.name])
-        warnings += _iter_coverage_caveats(tests[best.name], [tests[result.feature] for result in evaluations])
+    if test_samples:
+        num_held_out = len(test_samples[best.name].videos)
+        warnings += _iter_held_out_caveats(classifier, test_samples[best.name])
+        warnings += _iter_coverage_caveats(
+            test_samples[best.name], [test_samples[result.feature] for result in evaluations]
+        )
     else:
         warnings += _iter_cross_validation_caveats(best, is_evaluated=bool(evaluations))
     warnings += _iter_spelling_caveats(classifier.classes)
@@ -362,7 +367,7 @@ def _evaluate_saved(
     if not labels.ranges:
         return _EvaluatedClassifier(name, feature_sets[name], classifier)
     if labels.held_out:
-        _, labels = labels.split()
+        _, labels = labels.split()  # evaluate only on the held-out labels
     if classifier.per == "video" and not all(labeled.is_whole_video for labeled in labels):
         raise SettingsError("the classifier labels whole videos, but these labels have times; give one label per video")
     samples = collect_samples(
@@ -386,11 +391,15 @@ def _evaluate_saved(
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:
-    """Yield the name, the outputs and the key of each saved array or layer that takes part in the ranking."""
+    """Yield (display name, feature set, array key) for each saved array or layer to evaluate.
+
+    `key` selects one array, such as "rgb", or one layer, such as "layer8". With None, all arrays are yielded.
+    """
     keys = {name: list(feature_set.videos[0].metadata.shapes) for name, feature_set in feature_sets.items()}
     layers = {name: list(list_layers(feature_set.videos[0])) for name, feature_set in feature_sets.items()}
     if key is not None:
-        _check_choice("key", key, list(dict.fromkeys(chain(*keys.values(), *layers.values()))))
+        valid_keys = list(dict.fromkeys(chain(*keys.values(), *layers.values())))
+        _check_choice("key", key, valid_keys)
     for name, feature_set in feature_sets.items():
         check_same_embedding_space(feature_set)
         if key is not None and key in layers[name]:
@@ -399,7 +408,7 @@ def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Ite
             if key is None or key == array_key:
                 title = f"{name} {array_key}" if len(keys[name]) > 1 else name
                 if not layers[name]:  # `_iter_sample_caveats` already warns about averaged layers
-                    array_key = feature_set.resolve_key(array_key)
+                    array_key = feature_set.resolve_key(array_key)  # checks that all videos have this array
                 yield title, feature_set, array_key
 
 
@@ -464,6 +473,7 @@ def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> I
 
 
 def _iter_held_out_caveats(classifier: Classifier, held_out: Samples) -> Iterator[str]:
+    """Yield warnings about the evaluation on held-out videos, such as training videos among them."""
     yield from held_out.warnings
     training_videos = set(classifier.training_videos)
     if not training_videos:

@@ -39,16 +39,17 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
                 either("extract each set into its own folder", Hint("omit {against} to find duplicates within one set"))
             ],
         )
-    left, right = _get_settings(checked.provenance), _get_settings(against.provenance)
+    settings_here, settings_there = _get_settings(checked.provenance), _get_settings(against.provenance)
     warnings = []
-    for name in left | right:
-        if left.get(name) == right.get(name):
+    for name in settings_here | settings_there:
+        if settings_here.get(name) == settings_there.get(name):
             continue
         max_length = SHOWN_HASH_DIGITS if name.startswith("weights") else None
-        value_here = str(left.get(name, "the default"))[:max_length]
-        value_there = str(right.get(name, "the default"))[:max_length]
+        value_here = str(settings_here.get(name, "the default"))[:max_length]
+        value_there = str(settings_there.get(name, "the default"))[:max_length]
         difference = f"{name}: {value_here} in {here}, {value_there} in {there}"
-        if name in ("feature", "model_name", "per") or name.startswith(SPACE_SETTINGS):
+        changes_embedding_space = name in ("feature", "model_name", "per") or name.startswith(SPACE_SETTINGS)
+        if changes_embedding_space:
             raise OutputError(f"the sets are not comparable ({difference}); extract both with the same command")
         warnings.append(f"the sets were extracted differently, which can lower similarities ({difference})")
     dim_here = checked.get_embedding_dim(key)

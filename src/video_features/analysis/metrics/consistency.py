@@ -19,7 +19,11 @@ class TemporalConsistency(PerVideoMetric):
     bounds = (0, 1)
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
-        """Return the mean similarity of each embedding to the previous and to the first embedding, and its weight."""
+        """Return the mean cosine similarity of each embedding to the previous and to the first embedding.
+
+        The second result is the video's weight: its number of consecutive pairs. Returns None if there is no pair.
+        `blocks` are consecutive (n, D) chunks of the video's embeddings.
+        """
         total = 0.0
         first = previous = None
         for block in blocks:

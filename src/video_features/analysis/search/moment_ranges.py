@@ -70,13 +70,17 @@ class ScoredSteps:
             yield step, self.starts[step], self.ends[step]
 
     def iter_moments(self) -> Iterator[StepRange]:
-        """Yield the range of each peak, best first. The ranges do not overlap, and touch only at cuts."""
+        """Yield (peak step, start seconds, end seconds) for each peak of the scores, best first.
+
+        Each peak is extended to a time range within its scene. The ranges do not overlap, and touch only at cuts.
+        """
         scenes = np.concatenate([[0], np.cumsum(~self.joins_next)])  # the scene number of each step
         is_free = np.ones(len(self.scores), bool)  # not yet taken by a better peak
         for peak in self._sort_steps(self._find_peaks()):
             if not is_free[peak]:
                 continue
             scene_start, scene_stop = np.searchsorted(scenes, [scenes[peak], scenes[peak] + 1]).tolist()
+            # Find the run of free steps around the peak.
             free_start = peak - _count_leading(is_free[scene_start:peak][::-1])
             free_stop = peak + _count_leading(is_free[peak:scene_stop])
             first, last = self._extend_peak(peak, slice(free_start, free_stop))
@@ -87,6 +91,7 @@ class ScoredSteps:
             # A range that touches a better hit in the same scene is only that hit's fading edge, so skip it.
             if follows_better_hit or precedes_better_hit:
                 continue
+            # Steps can overlap in time, so also take every step that overlaps this range.
             is_free &= (self.starts > end - TIME_TOLERANCE) | (self.ends < start + TIME_TOLERANCE)
             yield peak, start, end
 

@@ -163,6 +163,7 @@ def find_phrase_in_all(
 
 def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
     """Yield each time that a phrase is said in a `speech` output. The score is the mean probability of its words."""
+    # Search the cached, normalized ("folded") text first, to avoid loading a transcript that has no match.
     folded = load_folded_text(saved, cache)
     if not any(pattern.search(folded) for pattern in set(patterns.values())):
         return
@@ -171,15 +172,16 @@ def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache
     word_ends = list(accumulate(map(len, words)))  # in the folded text
     sentences = split_sentences(speech)
     sentence_stops = [sentence.words.stop for sentence in sentences]
-    style = _get_number_style(speech)
+    style = _get_number_style(speech)  # whether the language writes 2.5 or 2,5
     matches = patterns[style].finditer(style.fold("".join(words)))
     # A stored word may hold several matches: "ha-ha".
+    # Convert each match's character offsets to the indices of its first and last word, without duplicates.
     word_ranges = dict.fromkeys(
         (bisect_right(word_ends, match.start()), bisect_right(word_ends, match.end() - 1)) for match in matches
     )
     for first, last in word_ranges:
-        opening, closing = (sentences[bisect_right(sentence_stops, word)] for word in (first, last))
-        context = make_phrase(speech, range(opening.words.start, closing.words.stop))
+        first_sentence, last_sentence = (sentences[bisect_right(sentence_stops, word)] for word in (first, last))
+        context = make_phrase(speech, range(first_sentence.words.start, last_sentence.words.stop))
         phrase = make_phrase(speech, range(first, last + 1))
         start, end = phrase.start_seconds, phrase.end_seconds
         score = float(to_vectors(speech, SPEECH, slice(first, last + 1)).mean())

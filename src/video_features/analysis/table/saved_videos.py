@@ -61,6 +61,8 @@ class SavedRun:
     """
 
     def __init__(self, index: OutputIndex) -> None:
+        """Group the outputs by model, such as `clip ViT-B/32`. Raises OutputError if no output has metadata."""
+        # Ignore arrays without metadata, provided that some output has metadata.
         self.index = index.without_stray_arrays(of_any_model=True)
         for output in self.index.outputs:
             if output.stored_metadata is None:

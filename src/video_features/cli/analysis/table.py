@@ -91,7 +91,8 @@ def _summarize_column(rows: RowStore, name: str) -> dict[str, Any]:
 
 
 def _describe(summary: dict[str, Any]) -> Iterator[str]:
-    total = pluralize(summary["total_rows"], summary["per"])
+    """Yield the lines to print: the totals and, unless the table was saved to a file, a summary of each column."""
+    total = pluralize(summary["total_rows"], summary["per"])  # "per" is the kind of row, such as "shot"
     count = total if summary["rows"] == summary["total_rows"] else f"{summary['rows']} of {total}"
     sources = "" if summary["per"] == "video" else f" from {pluralize(summary['videos'], 'video')}"
     totals = f"{count}, {summary['seconds']:,.1f} s{sources}"

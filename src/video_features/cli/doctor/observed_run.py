@@ -56,11 +56,15 @@ class ObservedRun:
 
 
 def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
-    """Extract features. Raises VideoFeaturesError if a loaded model did not run, or gave NaN or infinity."""
-    windows: dict[str, list[Array]] = {stream.key: [] for stream in extractor.streams}
-    streams = [_record_windows(stream, windows[stream.key]) for stream in extractor.streams]
+    """Extract features from a generated clip, and record each model's calls and raw outputs.
+
+    Raises VideoFeaturesError if a loaded model did not run, or returned NaN or infinity.
+    """
+    raw_outputs: dict[str, list[Array]] = {stream.key: [] for stream in extractor.streams}
+    streams = [_record_windows(stream, raw_outputs[stream.key]) for stream in extractor.streams]
     observed = extractor.changed(streams=streams)
     if extractor.splitting is not None:
+        # The clip has no speech, so use a splitter that passes all audio to the speech model anyway.
         create_splitter = partial(_create_splitter, extractor.splitting)
         observed = observed.changed(splitting=replace(extractor.splitting, create_splitter=create_splitter))
     with _recording_runtimes(extractor) as runtimes, open_source(clip) as source:
@@ -76,16 +80,21 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
             "video of your own"
         )
     calls = {stream.key: runtime.calls for stream, runtime in runtimes}
-    return ObservedRun(result, windows, calls, has_gpu_decoder, warnings)
+    return ObservedRun(result, raw_outputs, calls, has_gpu_decoder, warnings)
 
 
 @contextmanager
 def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
-    """Within the block, record the calls of every model, including the models of the extractor's segmenter."""
-    owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    stream_by_runner = {owner.vf_get_host(stream).runner: stream for owner in owners for stream in owner.all_streams()}
+    """Within the block, record the calls of every model, including the models of the extractor's segmenter.
+
+    Yields each model's stream with the recorder that temporarily replaces the model's runtime.
+    """
+    extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
+    stream_by_runner = {
+        owner.vf_get_host(stream).runner: stream for owner in extractors for stream in owner.all_streams()
+    }
     for runner in stream_by_runner:
-        runner.defer_conversions(None)
+        runner.defer_conversions(None)  # wait for conversions to OpenVINO, instead of running them in the background
         runner.end_first_run()  # switch to OpenVINO now if later runs would use it
     recorders = {runner: _RecordingRuntime(runner.runtime) for runner in stream_by_runner}
     for runner, recorder in recorders.items():

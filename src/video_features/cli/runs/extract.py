@@ -90,7 +90,7 @@ class FeatureGroup(click.Group):
         if word.startswith("-"):
             raise SettingsError(f"the feature comes first: {ctx.command_path} {self.subcommand_metavar}")
         if not is_completing and set(registry.split(word)).isdisjoint(lookup.list_names()):
-            check_not_a_path(word)
+            check_not_a_path(word)  # no known feature is named, so the user may have started with a video
         try:
             names = word if is_completing else open_features(word)
             return word, _extract_command(lookup.select_all(names, use_hub=not is_completing)), rest
@@ -133,13 +133,14 @@ def extract() -> None:
 
 
 def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
+    """Build the `extract` subcommand, with an option for each setting of the selected features and of the run."""
     features = {name: selection.feature for name, selection in selections.items()}
 
     def run(**options: Any) -> None:
         sys.exit(_run_extract(selections, **options))
 
     run_fields = dataclasses.fields(RunSettings)
-    taken = _setting_names(features.values())
+    taken = _setting_names(features.values())  # an option's short name must not collide with these names
     epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
     command = GroupedCommand(
         ",".join(features),
@@ -313,6 +314,7 @@ def _run_extract(
         list_file = settings.pop("file_with_video_paths", None)
         _check_inputs(names, paths, list_file)
         parsed = ParsedConfig() if config is None else load_config_file(config, names)
+        # Errors about settings that only the config file sets should use the file's spelling, not option names.
         config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
         with _keep_spelling_of(config_keys, parsed.written_keys):
@@ -335,6 +337,7 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
         raise SettingsError(
             f"{misplaced_features[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`"
         )
+    # Detect `fps=1` in place of `--fps 1`.
     options: set[str] = set()
     for param in click.get_current_context().command.params:
         options.update(param.opts, getattr(param, "aliases", ()))

@@ -46,13 +46,17 @@ class ModelTrace:
         self._output_shape: Sequence[int] = ()
 
     def select(self, selection: OutputSelection) -> TracedOutputs:
-        """Find where the selected tensors are, and their layouts. Raises SettingsError if the model has none."""
-        is_named = selection.modules or selection.has_layers or self._structure.feature_maps is not None
-        maps = self._record_calls(finds_maps=not is_named)
+        """Find where the selected tensors are, and their layouts. Raises SettingsError if the model has none.
+
+        A tap is a point in the forward pass at which a tensor is captured. If the settings or the model family name
+        submodules, their outputs are tapped. Otherwise, the feature map that enters the final pooling is tapped.
+        """
+        names_submodules = selection.modules or selection.has_layers or self._structure.feature_maps is not None
+        maps = self._record_calls(finds_maps=not names_submodules)
         map_tap = self._choose_tap(maps[0]) if maps else None
         taps = {}
         guess = None
-        if is_named:
+        if names_submodules:
             taps = {name: Tap("output", path) for name, path in self._find_named(selection).items()}
         elif map_tap is not None:
             taps = {self._name: map_tap}
@@ -68,19 +72,20 @@ class ModelTrace:
 
     def _describe_guess(self, tap: Tap, maps: Sequence[FeatureMap]) -> GuessedMap | None:
         """Describe the chosen feature map, `maps[0]`, for a warning. Returns None if the choice was not a guess."""
-        taken = maps[0]
-        others = [found for found in maps if self._choose_tap(found) not in taken.taps]
-        if taken.is_declared and not others:
+        chosen = maps[0]
+        # A tap is a point at which a tensor can be captured. Maps that share a tap are the same tensor.
+        other_maps = [found for found in maps if self._choose_tap(found) not in chosen.taps]
+        if chosen.is_declared and not other_maps:  # timm or transformers defines this map as the final features
             return None
-        module = self._name_source(taken)
-        other_modules = [name for name in map(self._name_source, others) if name is not None]
+        module = self._name_source(chosen)  # None if no selectable submodule returns the map
+        other_modules = [name for name in map(self._name_source, other_maps) if name is not None]
         return GuessedMap(
             place=self._describe_tap(tap) if module is None else f"the output of {module}",
-            shape=list(taken.shape if module is None else self._shapes[self._paths[module]]),
+            shape=list(chosen.shape if module is None else self._shapes[self._paths[module]]),
             module=module,
             other_modules=list(dict.fromkeys(other_modules)),
             candidates=self._list_candidates(limit=MAX_MODULES_IN_WARNING),
-            is_ambiguous=bool(others) or not taken.is_certain,
+            is_ambiguous=bool(other_maps) or not chosen.is_certain,
         )
 
     def _name_source(self, found: FeatureMap) -> str | None:
@@ -98,7 +103,10 @@ class ModelTrace:
         return [name for name, path in self._paths.items() if self._counts[path] == 1 and name not in RESERVED_KEYS]
 
     def _record_calls(self, *, finds_maps: bool) -> list[FeatureMap]:
-        """Run one input, and count the calls of each submodule. With `finds_maps`, return the pooled feature maps."""
+        """Run the model on one input, and record each submodule's number of calls, output shape and path.
+
+        With `finds_maps`, returns the feature maps that the model pools into its output. Otherwise, returns [].
+        """
 
         def record(path: str, module: nn.Module, arguments: Any, output: Any) -> None:
             tensor = get_first_tensor(output)
@@ -118,12 +126,19 @@ class ModelTrace:
                 maps = PoolingFinder(model, batch).find_maps(modules, _unwrap(model))
             else:
                 model(batch)
-        paths = {module: path for path, module in modules.items() if path in self._counts}
-        self._paths = {name: paths[module] for name, module in _name_submodules(model).items() if module in paths}
+        called_paths = {module: path for path, module in modules.items() if path in self._counts}
+        # Map each submodule's name in the original model to its path in our wrapped model.
+        self._paths = {
+            name: called_paths[module] for name, module in _name_submodules(model).items() if module in called_paths
+        }
         return maps
 
     def _find_layouts(self, taps: Sequence[Tap], maps: Sequence[FeatureMap]) -> list[TokenLayout]:
-        """Return the layout of the tensor at each tap. The batch axis is the axis that doubles with two inputs."""
+        """Find the batch, channel and position axes of the tensor at each tap (a capture point in the model).
+
+        The model runs on two inputs and then on one input. The batch axis is the axis whose size doubles with two
+        inputs. `maps[0]` is the pooled feature map from the first pass; it is needed only for a tap on a function call.
+        """
         model = self._model
         pair_shapes: Sequence[Sequence[int]] = [()] * len(taps)
         try:
@@ -167,6 +182,7 @@ class ModelTrace:
 
     def _find_module(self, name: str) -> str:
         """Return the path of the submodule with this name, or else of the only submodule with this suffix."""
+        # Accept both our name for a submodule and its name in the published checkpoint.
         paths = self._paths | {self._structure.published_name(own): path for own, path in self._paths.items()}
         matches = [name] if name in paths else [other for other in paths if other.endswith(f".{name}")]
         if not matches:
@@ -207,12 +223,13 @@ class ModelTrace:
         The layers are recognized as a list of modules that have one class and contain a layer normalization. Raises
         SettingsError unless the model has exactly one such list.
         """
-        names = {path: name for name, path in self._paths.items() if self._counts[path] == 1}
+        # Consider only the submodules that run exactly once per forward pass.
+        name_by_path = {path: name for name, path in self._paths.items() if self._counts[path] == 1}
         stacks = []
         for path, container in self._model.named_modules():
-            blocks = [f"{path}.{name}" for name, _ in container.named_children()]
-            if _is_block_list(container) and all(block in names for block in blocks):
-                stacks.append([names[block] for block in blocks])
+            block_paths = [f"{path}.{name}" for name, _ in container.named_children()]
+            if _is_block_list(container) and all(block in name_by_path for block in block_paths):
+                stacks.append([name_by_path[block] for block in block_paths])
         if len(stacks) != 1:
             cause = Message("{}: {} is not a single stack of transformer layers", selection.setting, self._name)
             raise SettingsError(cause, hints=[self._suggest_modules()])

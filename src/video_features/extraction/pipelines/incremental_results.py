@@ -28,7 +28,10 @@ PATIENCE_SECONDS = 0.002
 
 
 def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: bool) -> Setting | None:
-    """Return a setting that needs the whole source before the first time step can be computed, or None."""
+    """Return a setting that needs the whole source before the first time step can be computed, or None.
+
+    `needs_middle` means that pooling needs to know the midpoint of each segment.
+    """
     names = [name for name in ("extraction_total", "steps", "keyframes") if is_set(settings, name)]
     segments = get_shared(settings, "segments")
     if segments in SEGMENTING_FEATURES:
@@ -45,7 +48,10 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
 def iter_pieces(
     source: MediaSource, create_pipeline: Callable[[], FeaturePipeline], *, is_live: bool
 ) -> Generator[Features, None, None]:
-    """Yield consecutive, non-empty parts of a source's features. The source is closed at the end."""
+    """Yield consecutive, non-empty parts of a source's features. The source is closed at the end.
+
+    A live source, such as a pipe, is read ahead in a thread.
+    """
     reader = ReadAhead[Any](READ_AHEAD_SAMPLES)
 
     def read_while_needed(samples: Iterator[Any]) -> Iterator[Any]:
@@ -59,9 +65,9 @@ def iter_pieces(
         pipeline = create_pipeline()
         stack.callback(pipeline.cancel)
         feeding = iter_feeding(source, [pipeline], read=read_while_needed if is_live else iter)
-        for _ in stack.enter_context(closing(feeding)):
+        for _ in stack.enter_context(closing(feeding)):  # each iteration feeds more of the source to the pipeline
             # For a file, hold back one time step, so that there is a last piece to carry the final warnings.
             yield from pipeline.take_finished(keep=0 if is_live else 1)
             if is_live and not reader.has_next(PATIENCE_SECONDS):
-                yield from pipeline.catch_up()
+                yield from pipeline.catch_up()  # the source is slow, so run the incomplete batch now
         yield from pipeline.iter_remaining()

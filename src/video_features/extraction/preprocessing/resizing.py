@@ -137,15 +137,17 @@ def _compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
 
     With 5 taps, the first row is 1 0 0 0 0 1 0 0 0 0 1, and the second 0 1 0 0 0 0 1 0 0 0 0.
     """
-    taps = 2 * math.ceil(LANCZOS_RADIUS * max(1, source / size)) + 1  # enough for every filter
-    rows = np.zeros((taps, source), np.int32)
-    rows[np.arange(source) % taps, np.arange(source)] = 1 << WEIGHT_BITS
-    resized = np.asarray(PIL.Image.fromarray(rows).resize((size, taps), PIL.Image.Resampling[interpolation.upper()]))
+    num_taps = 2 * math.ceil(LANCZOS_RADIUS * max(1, source / size)) + 1  # enough for every filter
+    impulses = np.zeros((num_taps, source), np.int32)
+    impulses[np.arange(source) % num_taps, np.arange(source)] = 1 << WEIGHT_BITS  # 1.0 in fixed point
+    resized = np.asarray(
+        PIL.Image.fromarray(impulses).resize((size, num_taps), PIL.Image.Resampling[interpolation.upper()])
+    )
     centers = ((np.arange(size) + 0.5) * source / size).astype(np.int64)
-    indices = centers + np.arange(-(taps // 2), taps // 2 + 1)[:, None]
-    weights = resized[indices % taps, np.arange(size)]
-    used = weights.any(axis=1)
-    return Taps(indices[used].clip(0, source - 1), weights[used])
+    indices = centers + np.arange(-(num_taps // 2), num_taps // 2 + 1)[:, None]
+    weights = resized[indices % num_taps, np.arange(size)]  # source pixel i has its impulse in row i % num_taps
+    is_tap_used = weights.any(axis=1)
+    return Taps(indices[is_tap_used].clip(0, source - 1), weights[is_tap_used])
 
 
 def _compute_pytorch_bilinear_taps(source: int, size: int, scale: float | None) -> Taps:
@@ -157,7 +159,10 @@ def _compute_pytorch_bilinear_taps(source: int, size: int, scale: float | None) 
 
 
 def _compute_pytorch_float_taps(source: int, size: int, mode: str) -> Taps:
-    """Return the taps of `interpolate` on floats. A mode may have the suffix -antialias."""
+    """Return the source indices and weights, each (taps, size), that PyTorch's `interpolate` uses on floats.
+
+    One axis is resized from `source` to `size` pixels. `mode` may have the suffix -antialias.
+    """
     outputs = np.arange(size)
     step = np.float32(source) / np.float32(size)
     if mode == "bilinear":
@@ -193,16 +198,21 @@ def _compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> T
 
 
 def _compute_antialiased_taps(source: int, size: int, interpolation: str) -> Taps:
-    """Return the taps of PyTorch's antialiased filters, with exact weights."""
+    """Return the source indices and unrounded weights, each (taps, size), of PyTorch's antialiased filters.
+
+    One axis is resized from `source` to `size` pixels.
+    """
     radius, kernel = FILTERS[interpolation]
     step = source / size
     filter_scale = max(1.0, step)  # widening the filter is what antialiases
     centers = (np.arange(size) + 0.5) * step
     reach = radius * filter_scale
+    # Each output pixel reads the source pixels [first, end).
     first = (centers - reach + 0.5).astype(np.int64).clip(0, source)
     end = (centers + reach + 0.5).astype(np.int64).clip(0, source)
     indices = first + np.arange((end - first).max())[:, None]
-    weights = kernel(np.abs((indices - centers + 0.5) * (1 / filter_scale))) * (indices < end)
+    distances = np.abs((indices - centers + 0.5) * (1 / filter_scale))
+    weights = kernel(distances) * (indices < end)
     weights /= weights.sum(axis=0)
     return Taps(np.minimum(indices, end - 1), weights)
 
@@ -273,7 +283,7 @@ class AxisFilter:
         if library is np:
             taps = self._taps
             pixels = (_take_pixels(images, indices, axis) for indices in taps.indices)
-        else:
+        else:  # a tensor: copy the taps to its device once, and gather all pixels in one call
             device = images.device
             if device not in self._device_taps:
                 self._device_taps[device] = Taps(*(library.as_tensor(array, device=device) for array in self._taps))
@@ -293,11 +303,12 @@ class AxisFilter:
         tiles = np.empty((math.ceil(num_lines / TILE_LINES), TILE_LINES, length), np.uint8)
         tiles.reshape(-1)[: images.size].reshape(images.shape)[...] = images
         sums = np.empty((*tiles.shape[:2], self._bands[-1].output.stop))
-        for band in self._bands:
+        for band in self._bands:  # the nonzero blocks of the resize matrix
             np.matmul(tiles[..., band.source].astype(np.float64), band.weights, out=sums[..., band.output])
         sums += 0.5  # so that the cast, which truncates, rounds to the nearest integer
         resized = sums.clip(0, 255, out=sums).astype(np.uint8)
-        return resized.reshape(-1, resized.shape[-1])[:num_lines].reshape(*images.shape[:-1], -1)
+        used_lines = resized.reshape(-1, resized.shape[-1])[:num_lines]
+        return used_lines.reshape(*images.shape[:-1], -1)
 
     @cached_property
     def _bands(self) -> list[Band]:
@@ -317,7 +328,11 @@ class AxisFilter:
 def _get_axis_filter(
     source: int, size: int, start: int, count: int, interpolation: str, backend: ResizeBackend, scale: float | None
 ) -> AxisFilter:
-    """Return the filter that computes `count` output pixels from `start` on."""
+    """Return the filter that resizes one axis from `source` to `size` pixels.
+
+    The filter computes only `count` output pixels, from `start` on. Its taps are the source pixels and weights of each
+    output pixel. An empty `interpolation` means PyTorch's bilinear filter without antialiasing.
+    """
     if not interpolation:
         taps = _compute_pytorch_bilinear_taps(source, size, scale)
     elif backend == "pytorch-float":

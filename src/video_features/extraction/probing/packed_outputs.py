@@ -28,6 +28,11 @@ class PackedOutputs(nn.Module):
         return bool(self.layout.integer_dtypes)
 
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
+        """Run the model, and return its features as one tensor, and its logits.
+
+        A dictionary of tensors is flattened and concatenated to (B, total size). The first call records the shapes and
+        integer dtypes in `layout`, so that the tensors can be restored later.
+        """
         features, logits = self.model(batch)
         is_in_list = isinstance(features, list | tuple) and len(features) == 1  # as from timm's `features_only`
         if is_in_list:
@@ -44,7 +49,7 @@ class PackedOutputs(nn.Module):
             self.layout.is_in_list = is_in_list
             self.layout.is_filled = True
         if is_single:
-            return tensors[""], logits
+            return tensors[""], logits  # a single tensor has the empty key
         parts = [tensors[key] for key in self.layout.part_shapes]
         return torch.cat([part.reshape(len(part), -1) for part in parts], dim=1), logits
 

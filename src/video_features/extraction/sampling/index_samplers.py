@@ -136,20 +136,21 @@ class ListSampler(IndexSampler):
         return len(self._indices)
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Find a decoded frame's number from its timestamp, and yield the frame as often as the list has it.
+        """Yield a decoded frame once for each time that its number occurs in `_indices`, the frames to select.
 
-        The frame also replaces any earlier listed frames that the decoder has not delivered.
+        The number is found from the frame's timestamp. If the decoder has dropped selected frames before this frame,
+        this frame is yielded in their place too.
         """
         self._effective_end(sample)  # called only to record timestamp gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        if stop != first + 1:
+        if stop != first + 1:  # a decoded frame should cover exactly one frame number
             self._has_unexpected_frames = True
         if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
             stop = max(first, self._num_seen) + 1
         self._num_seen = stop
-        for item in range(self.num_selected, self._indices.searchsorted(stop)):
-            yield self._retime(sample, item)
+        for position in range(self.num_selected, self._indices.searchsorted(stop)):
+            yield self._retime(sample, position)
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Repeat the last decoded frame in place of the listed frames at the end that could not be decoded."""

@@ -247,6 +247,7 @@ class StepGrid:
         timeline: FrameTimeline | None,
         default_window: Length | None = None,
     ) -> None:
+        """Divide `segment` into time steps. `extent` is the source's start and end in seconds."""
         self.media_type = "audio" if timeline is None else "video"
         self._timeline = timeline
         self._window = choices.window or default_window
@@ -261,8 +262,10 @@ class StepGrid:
         self.start, self.end = segment.overlap(start, end)
         self.source_end = end
         self.frames = range(0) if timeline is None else timeline.find_frames(segment)
+        # `every` gives the length of a step, whereas `steps` divides the time range into equal parts.
         self._step = choices.every or Length((self.end - self.start) / (choices.steps or 1))
-        if self.start == self.end or (timeline is not None and not self.frames):
+        is_empty = self.start == self.end or (timeline is not None and not self.frames)
+        if is_empty:
             self.count = 0
         elif self._step.in_frames:
             self.start = segment.clamp_start(self.timeline.start_of(self.frames.start))
@@ -313,21 +316,25 @@ class StepGrid:
         return min(self.frames.start + step * int(self._step.amount), self.frames.stop)
 
     def _get_window(self, step: int) -> Interval:
-        """Return a step's window: an interval of the requested length, aligned with the step at the anchor."""
+        """Return the interval that the model sees for a time step, in frames or in seconds.
+
+        The window and the step are aligned at their start, center or end, as `anchor` specifies. If no window length
+        was requested, the window is the step itself.
+        """
         window = self._window
         in_frames = self._step.in_frames and (window is None or window.in_frames)
         if in_frames:
-            interval = Interval(self._get_first_frame(step), self._get_first_frame(step + 1), in_frames)
+            step_interval = Interval(self._get_first_frame(step), self._get_first_frame(step + 1), in_frames)
         else:
-            interval = Interval(float(self.get_start(step)), float(self.get_start(step + 1)), in_frames)
+            step_interval = Interval(float(self.get_start(step)), float(self.get_start(step + 1)), in_frames)
         if window is None:
-            return interval
-        share = ANCHOR_SHARES[self._anchor]
-        anchor = interval.get_point(share)
+            return step_interval
+        anchor_fraction = ANCHOR_SHARES[self._anchor]  # 0 for start, 1/2 for center, 1 for end
+        anchor = step_interval.get_point(anchor_fraction)
         if window.in_frames and not in_frames:
             # At the start of the time range, an earlier frame may still be on screen. Do not anchor at that frame.
             anchor = max(self.timeline.to_positions(anchor), self.frames.start)
-        start = float(anchor - share * window.amount)
+        start = float(anchor - anchor_fraction * window.amount)
         if window.in_frames and self._anchor == "center":
             # Round to a whole frame, with ties going down. A window of 16 frames around frame k is k − 8 … k + 7.
             start = float(round_up(start - 0.5))

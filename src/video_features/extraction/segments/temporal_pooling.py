@@ -42,6 +42,7 @@ class SegmentPooler:
         self._padding = 0
 
     def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
+        """Add an embedding to the weighted sum, and remember it if it is the nearest to the middle so far."""
         if self._nearest is None:
             self._nearest = embedding
         else:
@@ -49,7 +50,7 @@ class SegmentPooler:
         weight = 1.0
         if self._weigh_by_duration:
             start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
-            weight = float(max(end - start, ROUNDING_SECONDS))
+            weight = float(max(end - start, ROUNDING_SECONDS))  # never zero
         self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
         self._total_weight += weight
         self._padding += embedding.span.padding
@@ -92,10 +93,14 @@ class StepPooler:
         self._index = 0  # the index of the next output
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        """Add the model's next output to every step that uses it, and yield the steps that are now complete."""
+        """Add the model's next output to every step that uses it, and yield the steps that are now complete.
+
+        Each time step averages several outputs, which are numbered in order: `_index` is this output's number. `_next`
+        has the output numbers that the next time step needs, and `_open` has the steps that are being averaged.
+        """
         if not self._next:
             self._next = next(self._upcoming, ())
-        while self._next and self._next[0] <= self._index:
+        while self._next and self._next[0] <= self._index:  # open each step whose first output has arrived
             self._open.append(_OpenStep(self._stream, self._grid, self._num_opened, self._next))
             self._num_opened += 1
             self._next = next(self._upcoming, ())

@@ -94,10 +94,10 @@ class VideoExtractor(Extractor):
 
     def load_on(self, device: Device) -> Extractor:
         self._max_bytes = get_memory_budget().limit
-        if self._is_borrowed and device == self._device:
+        if self._is_borrowed and device == self._device:  # reuse the model that another extractor has loaded
             return super().load_on(device)
         self._device = device
-        self._shared_state = None
+        self._shared_state = None  # what `read` and `compute` share is detected again for the new model
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
         with _using_torch(device, computes=False):

@@ -97,18 +97,22 @@ def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
 
 
 def _expand_folder(path: str, name: str, pattern: str | None) -> list[Video]:
-    """Return the videos of `data.zip/val` or of `data.zip/val/*.mp4`, or [] if the path is a single video."""
+    """Return the videos of `data.zip/val` or of `data.zip/val/*.mp4`, or [] if the path is a single video.
+
+    `name` is the part of `path` inside the archive. `pattern` selects files within the folder.
+    """
     is_glob = "*" in name
+    # A name of a known file type, such as `a.mp4`, is not a folder, so the archive need not be opened.
     opened = _open(path) if is_glob or classify_file(name) == "other" else None
     if opened is None:
         return []
     archive, (location, _) = opened
     try:
-        if archive.get_member(name) is not None:
+        if archive.get_member(name) is not None:  # a single file
             return []
         if is_glob:
             scan = _MemberScan(archive, location, Glob(name))
-        elif pattern is None and archive.has_only_frames(name):
+        elif pattern is None and archive.has_only_frames(name):  # a folder of frames is a single video
             return []
         else:
             selector = None if pattern is None else Glob(pattern, recursive=True)
@@ -153,6 +157,7 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     """
     opened = _open(video.path) if is_whole_archive(video) else None
     if opened is None:
+        # A plain `Video`, even if the input is a `ScannedArchive`.
         yield Video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
         return
     archive, (location, _) = opened
@@ -168,7 +173,7 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
         log.debug("%s cannot be listed: %s", displayed, error)
         yield Video(location)
         return
-    may_be_empty = isinstance(video, ScannedArchive)
+    may_be_empty = isinstance(video, ScannedArchive)  # found by a folder scan, and not named by the user
     must_report_failure = bool(archive.damage) or not (has_videos or may_be_empty)
     if warns and not has_videos:
         if selector is not None:
@@ -219,6 +224,7 @@ class _MemberScan:
     """Finds the inputs in an archive, or in one folder of an archive. Members are keyed relative to that folder."""
 
     def __init__(self, archive: Archive, location: str, selector: Glob | None, folder: str = "") -> None:
+        """Prepare to scan `folder` inside the archive. `selector` is the user's pattern for members, if any."""
         self._archive = archive
         self._location = location
         self._selector = selector
@@ -230,6 +236,7 @@ class _MemberScan:
         # file.
         self._optional: list[Member] = []
         self.has_nested_archives = False
+        # Choose the rules that decide which members are inputs.
         if archive.has_rows:
             self._rules = PARQUET_ROWS
         elif selector is not None:
@@ -244,6 +251,7 @@ class _MemberScan:
         """
         already_yielded = set[str]()
         if self._archive.is_sequential and not self._archive.load_cached_listing():
+            # A member is certain if it is an input whatever the rest of the archive contains.
             for member in filter(self._is_certain, self._archive.iter_members()):
                 already_yielded.add(member.name)
                 yield get_member_location(self._location, member)
@@ -256,7 +264,7 @@ class _MemberScan:
                 yield join_member_path(self._location, "/".join((self._prefix / path).parts))
             elif members[path].name not in already_yielded:
                 yield get_member_location(self._location, members[path])
-            elif members[path].replaces:
+            elif members[path].replaces:  # an older version of this file was already yielded above
                 self._warn_about_late_version(members[path])
         if warns:
             self._warn_about_unreadable_members()
@@ -274,7 +282,10 @@ class _MemberScan:
         return [PurePosixPath(name).relative_to(self._prefix) for name in names]
 
     def list_files(self) -> dict[PurePosixPath, Member]:
-        """Return the readable members by relative path, without the members that `skip_rules` excludes."""
+        """Return the readable members by relative path, without the members that `skip_rules` excludes.
+
+        Unreadable members, and members that are read only on request, are recorded for later warnings.
+        """
         files = {}
         names_by_folder = defaultdict[str, list[str]](list)
         for member in self._archive.list_members():
@@ -292,7 +303,7 @@ class _MemberScan:
             else:
                 files[path] = member
         for folder, names in names_by_folder.items():
-            self._skipped.note_names(PurePosixPath(folder), names)
+            self._skipped.note_names(PurePosixPath(folder), names)  # detects unfinished downloads
         return files
 
     def _is_skipped(self, path: PurePosixPath) -> bool:
@@ -337,6 +348,10 @@ class _MemberScan:
             log.warning(to_message(text, hints=[suggest_unpacking(displayed)]))
 
     def _warn_about_optional_members(self) -> None:
+        """Warn about the skipped members that are read only on request.
+
+        These are overwritten versions of a file or, in a Parquet file (`has_rows`), the videos in further columns.
+        """
         displayed = escape_unprintable(display_location(self._location))
         optional = [member.name for member in self._optional if member.kind != "other"]
         if optional and not self._archive.has_rows:
@@ -348,7 +363,7 @@ class _MemberScan:
                 displayed,
                 example,
             )
-        elif optional and self._selector is None:
+        elif optional and self._selector is None:  # a Parquet file, and the user gave no pattern
             warn_skipped_columns(self._location, self._optional)
 
     def _warn_about_late_version(self, member: Member) -> None:
@@ -418,9 +433,11 @@ class SpreadFrameDetector:
         self._has_warned = False
 
     def check(self, video: PackedVideo | None) -> None:
+        """Warn once if another archive in the same folder has other frames of this video."""
         if video is None or not video.is_frames or not video.name or self._has_warned:
             return
         location, first_frame = display_location(video.archive.location), video.members[0].name
+        # Identify the video by the archive's folder, its own name, and its frames' name without the number.
         series = os.path.dirname(location), video.name, LAST_NUMBER.sub("", first_frame)  # noqa: PTH120  # works for URLs
         other_location, other_first_frame = self._first_frames.setdefault(series, (location, first_frame))
         # If both archives start with the same frame name, they hold two different videos.

@@ -127,21 +127,26 @@ def is_edl_line(line: str) -> bool:
 
 
 def read_edl_rows(lines: NumberedLines, is_name: Callable[[str], bool]) -> list[TableRow]:
-    """Return a row for each event that refers to a file. Raises SettingsError for a malformed event."""
+    """Return a row for each event that refers to a file. Raises SettingsError for a malformed event.
+
+    The lines are an edit decision list (EDL). `is_name` checks whether a file with a given name exists.
+    """
     events: list[_EdlEvent] = []
     is_drop_frame = False
     for number, line in lines:
         text = line.strip()
         if match := EDL_FRAME_MODE.fullmatch(text):
-            is_drop_frame = not match[1]
+            is_drop_frame = not match[1]  # the group is the "NON-" of "NON-DROP FRAME"
         elif match := EDL_EVENT.fullmatch(text):
             start = _parse_timecode(match[3], is_drop_frame=is_drop_frame)
             end = _parse_timecode(match[4], is_drop_frame=is_drop_frame)
+            # The first two groups are the event's number and its reel.
             events.append(_EdlEvent(number, match[1], match[2], start, end))
-        elif re.match(rf"\d{{3,}}\s|\d.*{TIMECODE}", text):
+        elif re.match(rf"\d{{3,}}\s|\d.*{TIMECODE}", text):  # looks like an event, but did not parse as an event
             raise SettingsError(f"line {number}: expected an EDL event with four timecodes, found {short_repr(text)}")
         elif events:
             _attach_note(text, events)
+    # Generated reels, such as black or color bars, have no file.
     clips = (event for event in events if event.reel not in GENERATED_REELS and event.start != event.end)
     return [_event_to_row(event, is_name) for event in clips]
 

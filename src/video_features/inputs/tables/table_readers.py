@@ -83,7 +83,7 @@ class _TextFormatDetector:
                 rows = self._try_table(number, line, lines)
             if rows is not None:
                 return rows
-            if len(self._preamble) == MAX_PREAMBLE_LINES:
+            if len(self._preamble) == MAX_PREAMBLE_LINES:  # `_preamble` collects the lines that revealed no format
                 break
         if self._tentative_header is None:
             if not self._preamble:
@@ -106,16 +106,19 @@ class _TextFormatDetector:
             return _read_json_rows(lines)
         if is_edl_line(text):
             return read_edl_rows(lines, self._is_name)
-        if self._tentative_header is not None:
+        if self._tentative_header is not None:  # label files have no header
             return None
         # A malformed label above this line must be reported, and not skipped as a title.
         malformed = [(position, above) for position, above in self._preamble if LABEL_FRAGMENT.search(above)]
         return read_label_rows(text, chain(malformed, lines))
 
     def _try_table(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
-        """Return the file's rows if this line is its header or first data row. Otherwise, save it and return None."""
+        """Return the file's rows if this line is its header or first data row.
+
+        Otherwise, the format is still unknown: remember the line, and return None.
+        """
         text = line.strip()
-        if not self._preamble and CUT_LIST.fullmatch(text):
+        if not self._preamble and CUT_LIST.fullmatch(text):  # PySceneDetect lists its cuts above the header
             self._preamble.append((number, line))
             return None
         if text.startswith("#") and not looks_like_path(text):
@@ -125,6 +128,7 @@ class _TextFormatDetector:
         if header is None:
             return self._try_first_row(number, line, following)
         if len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES:
+            # A lone path column does not prove that the file is a table, so let the next line decide.
             self._tentative_header = header
             self._preamble = []
             return None
@@ -135,13 +139,14 @@ class _TextFormatDetector:
         text = line.strip()
         lines = chain([(number, line)], following)
         header = self._tentative_header
-        if header is not None and len(header.names) > 1:
+        if header is not None and len(header.names) > 1:  # a comment above looked like a header
             has_all_columns = len(_split_cells(text, header.separator)) >= len(header.names)
             if has_all_columns:
                 return _read_csv_rows(header, lines, self._is_name)
         for pattern in HEADERLESS_FORMATS:
             if re.fullmatch(pattern, text):
                 return _read_headerless_rows(pattern, lines)
+        # Raises if the line has times or a label, but no header.
         _check_is_path(f"line {number}", text, self._separators)
         if looks_like_path(text):
             _check_has_no_labels([(number, line)], self._separators, self._is_name)
@@ -166,9 +171,12 @@ class _TextFormatDetector:
 
 
 def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name: Callable[[str], bool]) -> None:
-    """Raise SettingsError if a plain list seems to be a table without a header, such as `34001;Swiping Left`."""
+    """Raise SettingsError if a plain list seems to be a table without a header, such as `34001;Swiping Left`.
+
+    `lines` are (line number, text) pairs. `is_name` checks whether a file with a given name exists.
+    """
     texts = [line.strip() for _, line in lines if not line.startswith("#")]
-    if not texts or any(map(has_media_suffix, texts)):
+    if not texts or any(map(has_media_suffix, texts)):  # a line that ends in a media suffix is a plain path
         return
     for separator in (*separators, " "):
         rows = [_split_cells(text, separator) for text in texts]
@@ -195,12 +203,16 @@ def _split_cells(line: str, separator: str) -> list[str]:
 
 
 def _parse_header(text: str, separators: str, fields: Sequence[str], *, is_first: bool) -> _Header | None:
-    """Split a line at the separator that gives the most cells. Return None if the cells are not column names."""
+    """Split a line at the separator that gives the most cells. Return None if the cells are not column names.
+
+    `fields` are the columns that a `video_root` pattern names: a line that has them all is a header. `is_first` means
+    that only comments precede the line.
+    """
     separator = max(separators, key=lambda candidate: len(_split_cells(text, candidate)))
     names = _split_cells(text, separator)
     if fields and set(fields) <= set(names):
         return _Header(names, separator)
-    if len(names) == 1:
+    if len(names) == 1:  # no separator was found, so try spaces
         words = _split_cells(text, " ")
         if _is_space_separated_header(words):
             return _Header(words, " ")
@@ -274,14 +286,19 @@ def _read_headerless_rows(pattern: str, lines: NumberedLines) -> Iterator[TableR
 
 
 def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str], bool]) -> Iterator[TableRow]:
-    """Yield the rows below the header. Raises SettingsError for a row that is malformed."""
+    """Yield the rows below the header. Raises SettingsError for a row that is malformed.
+
+    `is_name` checks whether a file with a given name exists.
+    """
     separator = header.separator
     names = _without_trailing_blanks(header.names)
     _check_unique_names(names)
     first_number, first_line = next(lines, (0, ""))
     if _starts_with_row_number(first_line, separator, len(names)):
-        names = ["", *names]
+        names = ["", *names]  # R writes row numbers without a column name
+    # In a column of free text, such as tags, a leading # may be data instead of a comment.
     is_first_column_text = names[0] != "" and not column_role(names[0])
+    # Unescape the column names, and make them unique: the second `label` becomes `label_2`.
     names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
 
     texts = chain([first_line], (line for _, line in lines))
@@ -429,19 +446,19 @@ def _find_video_items(value: Any) -> list[Any]:
         return value if any(map(_names_video, value)) else []
     if not isinstance(value, dict):
         return []
-    rows = _object_to_rows(value)
+    rows = _object_to_rows(value)  # several rows for an object of columns, otherwise [value]
     has_times = any(column_role(key) in ("start", "end") for key in value)
     if has_times or any(map(_names_video, rows)):
         return rows
     if all(map(_is_json_row, value.values())):
         # The keys are video names, as in ActivityNet, or the indices of rows that name their own video.
         return [row if _names_video(row) else {"video_id": key, **row} for key, row in value.items()]
-    names = _list_names_in_splits(value)
+    names = _list_names_in_splits(value)  # as in {"train": ["a", "b"], "test": ["c"]}
     if names:
         return names
-    lists = [_find_video_items(member) for member in value.values()]
-    _add_times_to_captions(lists)
-    return list(chain.from_iterable(lists))
+    items_by_member = [_find_video_items(member) for member in value.values()]
+    _add_times_to_captions(items_by_member)
+    return list(chain.from_iterable(items_by_member))
 
 
 def _get_member_lists(value: dict[str, Any]) -> list[list[Any]]:

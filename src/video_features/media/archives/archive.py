@@ -67,9 +67,9 @@ class Archive:
         with file.open() as opened:
             reader = file.create_reader(opened)
         self.is_sequential = reader.is_sequential
-        self.has_rows = reader.has_rows
-        self._has_samples = isinstance(reader, TarReader)
-        self.damage = ""
+        self.has_rows = reader.has_rows  # true for a Parquet file
+        self._has_samples = isinstance(reader, TarReader)  # only a tar file may hold WebDataset samples
+        self.damage = ""  # why the archive could not be listed to its end
         self._members: list[Member] = []  # the members that have been listed so far
         self._by_name: dict[str, Member] = {}
         self._is_complete = False
@@ -136,18 +136,18 @@ class Archive:
         only the last folder can be incomplete. If their files are interleaved, all folders are left out.
         """
         folders = defaultdict[str, list[Member]](list)
-        visited: list[str] = []
+        image_folders: list[str] = []  # in stored order; a folder recurs if another folder's images interrupt it
         for member in self.list_members():
-            if member.is_optional:
+            if member.is_optional:  # such as an overwritten version of a file
                 continue
             folder = posixpath.dirname(member.name)
             folders[folder].append(member)
-            if member.name.lower().endswith(IMAGE_SUFFIXES) and visited[-1:] != [folder]:
-                visited.append(folder)
+            if member.name.lower().endswith(IMAGE_SUFFIXES) and image_folders[-1:] != [folder]:
+                image_folders.append(folder)
         if self.damage:
-            is_interleaved = len(set(visited)) < len(visited)
-            visited = [] if is_interleaved else visited[:-1]
-        return {folder: folders[folder] for folder in visited}
+            is_interleaved = len(set(image_folders)) < len(image_folders)
+            image_folders = [] if is_interleaved else image_folders[:-1]
+        return {folder: folders[folder] for folder in image_folders}
 
     def has(self, name: str) -> bool:
         """Return whether a name refers to a member, a folder of frames, or a series of frames."""
@@ -170,7 +170,7 @@ class Archive:
             if not member.size:
                 raise MediaError(f"{location}: an empty file")
             return PackedVideo(self.file, name, [member], is_sequential=self.is_sequential, has_key=self._has_key(name))
-        if self.damage and not (name and self.has(name)):
+        if self.damage and not (name and self.has(name)):  # the video may be in the unreadable part
             raise self._explain_damage(location)
         if not name:
             name = self._find_only_frame_folder(location)
@@ -200,11 +200,12 @@ class Archive:
         """
         folder, stem = posixpath.split(posixpath.splitext(name)[0])
         key, dot, _ = stem.partition(".")
-        if not (self._has_samples and key and dot):
+        if not (self._has_samples and key and dot):  # only tar files have samples
             return False
         sample = posixpath.join(folder, key)
         is_sample = FIELD_NAME.fullmatch(stem.removeprefix(key)) is not None
         if not is_sample and not self.is_sequential:  # in a sequential archive, the lookup would take another pass
+            # Look for the sample's label file, such as `KEY.json`.
             is_sample = any(self.get_member(sample + suffix) for suffix in SAMPLE_SUFFIXES)
         return is_sample and sample not in self._video_stems
 
@@ -272,14 +273,16 @@ class Archive:
                 raise_if_stopped()
                 path = posixpath.normpath(stored.name).lstrip("/")
                 name = normalize_member_name(stored.name) or "_"
-                while name in occurrences:
+                while name in occurrences:  # the second `a.mp4` becomes `a~2.mp4`
                     occurrences[name] += 1
                     name = _number_name(name, occurrences[name])
                 occurrences[name] = 1
                 member = self._inspect(stored._replace(name=name), reader)
+                # A symlink has a `problem` until it is resolved, after the scan.
                 is_hard_link = member.link is not None and not member.problem
                 if is_hard_link:
                     member = _follow_link(member, latest.get(str(member.link)))
+                # If a path is stored again, note the name of its first version. Parquet rows never replace each other.
                 if path in latest and not self.has_rows:
                     member = member._replace(replaces=latest[path].replaces or latest[path].name)
                 latest[path] = member
@@ -292,7 +295,7 @@ class Archive:
         """
         name = posixpath.basename(member.name)
         kind = member.kind or classify_file(name)
-        if member.link is not None or member.problem:
+        if member.link is not None or member.problem:  # there is no content to inspect
             return member._replace(kind=kind)
         open_member: Callable[[], IO[bytes]] = partial(reader.open, member)
         if self.is_sequential and kind in ("video", "audio"):
@@ -353,6 +356,7 @@ def _prefer_last_versions(members: list[Member]) -> list[Member]:
 
     This matches the result of unpacking the archive. Older versions get numbered names, such as `a~1.mp4`.
     """
+    # Every version after the first already has a numbered name, and `replaces` holds its original name.
     last_versions = {member.replaces: member for member in members if member.replaces}
     renamed = []
     for member in members:
@@ -384,11 +388,11 @@ def _resolve_symlinks(members: list[Member]) -> list[Member]:
     resolved = []
     for member in members:
         for _ in range(MAX_LINK_DEPTH):
-            if member.link not in by_name:
+            if member.link not in by_name:  # not a link, or its target is not a file in the archive
                 break
             member = _follow_link(member, by_name[member.link])
         if member.link in folders:
-            member = member._replace(kind="other", problem="")
+            member = member._replace(kind="other", problem="")  # scans skip this kind of member
         resolved.append(member)
     return resolved
 

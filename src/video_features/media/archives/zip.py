@@ -36,7 +36,7 @@ class ZipReader(ArchiveReader):
         try:
             with zipfile.ZipFile(self._file) as archive:
                 entries = iter(sorted(archive.infolist(), key=lambda entry: entry.header_offset))
-        except zipfile.BadZipFile:
+        except zipfile.BadZipFile:  # the central directory is unreadable, as in a truncated download
             entries = self._recover_entries(size)
         for number, entry in enumerate(entries, 1):
             check_limits(count=number, size=entry.file_size)

@@ -43,6 +43,7 @@ def can_prove_truncation(container: Container) -> bool:
 
 def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
     """Return True if bytes are missing at the end of a file, or if there is no check for its format."""
+    # Without a declared length, truncation leaves no trace, so the file counts as complete.
     if container.format in FORMATS_WITHOUT_LENGTH or container.is_live:
         return False
     if container.format in LAST_PACKET_CHECKS:
@@ -52,9 +53,9 @@ def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
         if container.format in WAV_FORMATS:
             header = WavHeader.read(file)
             return header is not None and header.start + header.size > size
-        if container.format not in ELEMENT_PARSERS:
+        if container.format not in ELEMENT_PARSERS:  # there is no check for this format
             return True
-        end = 0
+        end = 0  # the declared end of the latest box or chunk, in bytes
         for _, _, end in container_elements.iter_elements(file, ELEMENT_PARSERS[container.format]):
             if end > size:
                 return True

@@ -76,7 +76,11 @@ def needs_pillow(container: Container) -> bool:
 def _match_streams(
     container: Container, kind: str, streams: list[Any], candidates: list[Any], selector: str | None
 ) -> list[Any]:
-    """Return the streams that a selector matches. An index can match any of `streams`, not only the `candidates`."""
+    """Return the streams that `selector`, an index or a language, matches. None matches all `candidates`.
+
+    `streams` are all streams of this kind, and `candidates` exclude streams such as cover art. Only an index can select
+    a stream that is not a candidate.
+    """
     if selector is None:
         if not candidates:
             available = ", ".join(_describe_codec(stream) for stream in container.handle.streams)
@@ -103,7 +107,10 @@ def _select_best(
     rank: Callable[[Any], tuple[int, ...]],
     stills: Collection[int] = (),
 ) -> Any:
-    """Return the best unencrypted stream, and warn about the others. Raises MediaError if there is none."""
+    """Return the best unencrypted stream, and warn about the others. Raises MediaError if there is none.
+
+    `stills` are the indices of the streams that have only one image.
+    """
     schemes = _find_encrypted(container, streams)
     best = max(streams, key=lambda stream: (stream.index not in schemes, *rank(stream)))
     if best.index in schemes:
@@ -142,6 +149,7 @@ def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[
                 frame_counts[stream_index] += 1
             if is_early:
                 early.add(stream_index)
+            # Past the start of the file, stop once every awaited stream has shown a second frame.
             elif all(frame_counts[index] > 1 for index in awaited):
                 break
     stills = {index for index, count in frame_counts.items() if count <= 1}

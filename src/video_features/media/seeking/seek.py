@@ -101,6 +101,7 @@ def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
     try:
         handle.seek(ticks, stream=stream)
         packets = list(islice(iter_packets(handle, stream), CHECKED_PACKETS))
+        # Check that decoding from here gives the same frames as a full decode. This consumes packets, so seek again.
         is_exact = bool(packets) and can_start_at(track, packets)
         handle.seek(ticks, stream=stream)
     except FFMPEG_ERRORS:
@@ -121,7 +122,7 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
     samples: Iterator[Any] = decode_track(track)
     # Skip the leading frames of an open GOP: they are displayed before the keyframe, and may need earlier frames.
     first = next((sample for sample in samples if isinstance(sample, MediaError) or sample.seconds >= keyframe), None)
-    if not isinstance(first, Frame) or first.seconds != keyframe:
+    if not isinstance(first, Frame) or first.seconds != keyframe:  # decoding did not start at the expected keyframe
         return
     pending: list[Frame | MediaError] = [first]  # the frame that is displayed at `seconds`, and any error after it
     while _ends_before(pending[-1], seconds):
@@ -171,10 +172,10 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
     """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
     global _cached_changes
     key = track.container.identity, track.stream.index
-    if _cached_changes[0] == key:
+    if _cached_changes[0] == key:  # the cache holds a single (key, result) pair
         return _cached_changes[1]
     header = track.stream.codec_context.extradata or b""
-    ticks = []
+    changed_pts = []
     with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"), track.reopen() as reopened:
         handle, stream = reopened.container.handle, reopened.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
@@ -184,6 +185,6 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
             handle.seek(timestamp, stream=stream)
             for packet in islice(iter_packets(handle, stream), 1):
                 if packet.pts is not None and any(sets not in header for sets in parser.parameter_sets(packet)):
-                    ticks.append(packet.pts)
-    _cached_changes = key, ticks
-    return ticks
+                    changed_pts.append(packet.pts)
+    _cached_changes = key, changed_pts
+    return changed_pts

@@ -83,6 +83,7 @@ def _expand_transition(frames: ScoredFrames, first: int, middle: int) -> Transit
     """
     stop = middle
     probability = max(frame.cut for frame in frames[first:middle])
+    # `within` is the probability that a frame is part of a transition.
     while first > 1 and frames[first - 1].within > TRANSITION_THRESHOLD:
         first -= 1
     while stop < len(frames) - 1 and frames[stop].within > TRANSITION_THRESHOLD:
@@ -132,26 +133,31 @@ class ShotTracker:
         self._pending: list[Transition] = []  # the latest transition, while it may still merge
 
     def advance(self) -> list[tuple[Fraction, Fraction]]:
-        """Return the start and end in seconds of each shot that has become final since the last call."""
+        """Return the start and end in seconds of each shot that has become final since the last call.
+
+        A calm frame is neither a cut nor part of a transition, so no transition extends across it. Each call searches
+        for transitions from the previous call's last calm frame, `_calm`, to the newest calm frame.
+        """
         frames = self._frames
         transitions = self._pending
         newest_first = range(len(frames) - 1, self._calm, -1)
-        calm = next((index for index in newest_first if self._is_calm(index)), None)
-        if calm is None:
+        newest_calm = next((index for index in newest_first if self._is_calm(index)), None)
+        if newest_calm is None:
             return []
-        _add_transitions(transitions, frames, range(self._calm, calm), self._threshold)
-        self._calm = calm
+        _add_transitions(transitions, frames, range(self._calm, newest_calm), self._threshold)
+        self._calm = newest_calm
         self._pending = []
-        if transitions and _duration(frames, transitions[-1].stop, calm + 1) <= MAX_BLACK_SECONDS:
+        if transitions and _duration(frames, transitions[-1].stop, newest_calm + 1) <= MAX_BLACK_SECONDS:
             self._pending.append(transitions.pop())  # it may still merge with a later transition
-        *final, current = shots_from_transitions(
+        *final_shots, current_shot = shots_from_transitions(
             transitions, frames, drop_transitions=self._drop_transitions, start=self._first
         )
-        self._first = current.first
-        self.start_seconds = frames[current.first].seconds
-        settled = self._pending[0].first - 1 if self._pending else calm
+        self._first = current_shot.first
+        self.start_seconds = frames[current_shot.first].seconds
+        # The last frame that is certain to belong to the current shot.
+        settled = self._pending[0].first - 1 if self._pending else newest_calm
         self.settled_seconds = frames[settled].seconds
-        return [(frames[shot.first].seconds, frames[shot.stop - 1].end_seconds) for shot in final]
+        return [(frames[shot.first].seconds, frames[shot.stop - 1].end_seconds) for shot in final_shots]
 
     def _is_calm(self, index: int) -> bool:
         """Return whether a frame is neither a cut nor part of a transition."""

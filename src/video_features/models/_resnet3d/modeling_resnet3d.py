@@ -74,7 +74,8 @@ def load_resnet3d_checkpoint(
     """
     state = read_checkpoint(path)
     is_caffe2 = "conv1_w" in state
-    blobs = {from_blob_name(blob): blob for blob in state} if is_caffe2 else {}
+    blobs = {from_blob_name(blob): blob for blob in state} if is_caffe2 else {}  # {model key: blob name}
+    # The classifier's names in Caffe2 and in PyTorch checkpoints.
     classifier = ["pred_w", "pred_b", published_name("fc.weight").removesuffix(".weight")]
     load_state_dict_strict(
         model,

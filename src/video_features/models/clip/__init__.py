@@ -152,9 +152,9 @@ class Clip(FrameModel):
             self.info = inspect_open_clip_model(name)
             check_text_library(name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
-        if settings.reads_patches:
-            found = _inspect_patches(name, settings, weights)
-            self._patch_source, self.dimension = select_patch_layers(found, settings.selection, name)
+        if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
+            patch_info = _inspect_patches(name, settings, weights)
+            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
         self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
     @staticmethod
@@ -197,9 +197,9 @@ class Clip(FrameModel):
         if self.settings.normalize:
             fields["postprocess"] = normalize_embeddings
             fields["is_normalized"] = True
-        if self.settings.pool is None:
+        if self.settings.pool is None:  # only CLIP's default embedding can be compared with text embeddings
             fields["load_text_encoder"] = self.load_text_encoder
-        prompts = _get_prompts(self.settings.pred_texts) if self.predicts else {}
+        prompts = _get_prompts(self.settings.pred_texts) if self.predicts else {}  # {class label: prompt}
         if prompts:
             self._check_tokenizer()
             head = partial(build_zero_shot_head, self.load_text_encoder)
@@ -253,6 +253,11 @@ class Clip(FrameModel):
 
 
 def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipInfo:
+    """Infer the embedding size and preprocessing from a checkpoint in OpenAI's format.
+
+    The result is cached on disk under the checkpoint's hash and `key`, the `weights_key` setting.
+    """
+
     @disk_cached("open_clip_torch", "torchvision", "torch")
     def inspect_checkpoint(sha256: str, key: str | None) -> ClipInfo:
         from open_clip import get_pretrained_cfg
@@ -268,7 +273,7 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
 
 
 def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[str, Any]:
-    """Return the token layouts that `inspect_patches` finds for this model, cached on disk.
+    """Return how the model's layers arrange their patch tokens. The result is cached on disk.
 
     For the model name "custom", the architecture is inferred from the checkpoint `weights`.
     """
@@ -277,6 +282,7 @@ def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[st
         file = resolve_weights(weights, model=name)
         path, sha256 = file.path, file.sha256
 
+    # The arguments form the cache key, which is the only purpose of `sha256`.
     @disk_cached("open_clip_torch", "torch")
     def patch_shapes(
         architecture: str, sha256: str, key: str | None, all_layers: bool, crop_size: int | None

@@ -113,7 +113,8 @@ def _open_class(cls: type) -> str:
         return name
     _check_name(name, cls.__name__)
     adapt_legacy_constructor(cls)  # this modifies the class, so it must happen before the class is hashed
-    digest, identity = identify_model(cls, {key: item for key, item in vars(cls).items() if not key.startswith("_")})
+    public_attributes = {key: item for key, item in vars(cls).items() if not key.startswith("_")}
+    digest, identity = identify_model(cls, public_attributes)
     return CustomFeature(name, lambda: cls, digest, identity=identity)
 
 

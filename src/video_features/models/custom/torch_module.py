@@ -166,6 +166,11 @@ def _create_family(
 
 
 def _take_snapshot(module: nn.Module) -> _Snapshot:
+    """Copy a module for inference: on the CPU, in float32, and without DataParallel or compile wrappers.
+
+    The snapshot also lists the layers that were in half precision, whose inputs will need a cast, and the plain tensor
+    attributes that were on a GPU, which `Module.to` would not move.
+    """
     if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel):
         return _take_snapshot(module.module)
     if hasattr(module, "_orig_mod"):  # from torch.compile

@@ -82,14 +82,15 @@ class Decoder(nn.Module):
     """Computes the flow at one pyramid level, from its feature maps and the flow of the next coarser level."""
 
     def __init__(self, level: int, align_corners: bool) -> None:
+        """Build the densely connected flow decoder of one pyramid level. Attribute names match the checkpoint."""
         super().__init__()
         self._align_corners = align_corners
         self.warp_scale = FLOW_SCALE / 2**level  # model output → pixels of this level
         channels = decoder_channels(level)
-        if level < 6:
-            above = decoder_channels(level + 1) + sum(GROWTH)
+        if level < 6:  # level 6 is the coarsest, so it has no flow to upsample
+            coarser_channels = decoder_channels(level + 1) + sum(GROWTH)
             self.moduleUpflow = nn.ConvTranspose2d(2, 2, 4, stride=2, padding=1)
-            self.moduleUpfeat = nn.ConvTranspose2d(above, 2, 4, stride=2, padding=1)
+            self.moduleUpfeat = nn.ConvTranspose2d(coarser_channels, 2, 4, stride=2, padding=1)
         self.moduleOne = _make_conv(channels, GROWTH[0])
         self.moduleTwo = _make_conv(channels + sum(GROWTH[:1]), GROWTH[1])
         self.moduleThr = _make_conv(channels + sum(GROWTH[:2]), GROWTH[2])

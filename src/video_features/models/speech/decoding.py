@@ -65,6 +65,7 @@ class BatchDecoder:
     """
 
     def __init__(self, session: Session, vocabulary: Vocabulary, spectrograms: Sequence[Floats], size: int) -> None:
+        """Encode each audio window, and allocate the decoder's key-value cache for a batch padded to `size` rows."""
         self._session, self._vocabulary = session, vocabulary
         self._count, self._size = len(spectrograms), size
         self._audio: list[Any] = []  # the cross-attention keys and values of each layer, (size, heads, frames, d)
@@ -104,32 +105,32 @@ class BatchDecoder:
         All prefixes must have the same length. The windows whose index is in `skipped` get an empty hypothesis.
         """
         vocabulary = self._vocabulary
-        end = vocabulary.end
+        end_token = vocabulary.end
         hypotheses = [Hypothesis() for _ in prefixes]
         active = {row: hypothesis for row, hypothesis in enumerate(hypotheses) if row not in skipped}
         if not active:
             return hypotheses
         # Feed the prefixes, position by position. Only the output after their last token is needed.
         *forced, tokens = zip(*prefixes, strict=True)
-        for position, column in enumerate(forced):
-            self._step(column, position, self._no_mask)
+        for position, tokens_at_position in enumerate(forced):
+            self._step(tokens_at_position, position, self._no_mask)
         bias = self._make_suppression_bias()
         for position in range(len(forced), vocabulary.max_tokens):
             logits, attention = self._step(tokens, position, self._no_mask)
-            scores = logits[:, : end + 1] + bias  # no special token other than the end is ever generated
+            scores = logits[:, : end_token + 1] + bias  # no special token other than the end is ever generated
             if position == len(forced):  # a text has at least one token
-                scores[:, end] = -np.inf
+                scores[:, end_token] = -np.inf
             log_probabilities = _log_softmax(scores)
             tokens = tuple(scores.argmax(axis=1).tolist())
             for row, hypothesis in list(active.items()):
                 hypothesis.log_probabilities.append(float(log_probabilities[row, tokens[row]]))
                 hypothesis.attention.append(attention[row])
-                hypothesis.is_complete = tokens[row] == end
+                hypothesis.is_complete = tokens[row] == end_token
                 if hypothesis.is_complete or position == vocabulary.max_tokens - 1:
                     del active[row]
                     continue
                 can_continue = hypothesis.append_token(tokens[row])
-                if not can_continue:
+                if not can_continue:  # the text has started to repeat itself
                     del active[row]
             if not active:
                 break
@@ -143,11 +144,14 @@ class BatchDecoder:
         return bias
 
     def _step(self, tokens: Sequence[int], position: int, mask: npt.NDArray[np.int64]) -> tuple[Floats, Floats]:
-        """Return the logits (B, vocabulary) and the cross-attention (B, heads, frames) after one more token."""
-        padded = np.pad(np.array(tokens, np.int64), (0, self._size - self._count))
-        inputs = [padded, np.array([position], np.int64), mask, *self._audio, *self._cache]
-        logits, attention, *entries = self._session.call("step", inputs)
-        for cache, entry in zip(self._cache, entries, strict=True):
+        """Return the logits (B, vocabulary) and the cross-attention (B, heads, frames) after one more token.
+
+        `tokens` has one token per window. Their keys and values are written into the key-value cache at `position`.
+        """
+        padded_tokens = np.pad(np.array(tokens, np.int64), (0, self._size - self._count))
+        inputs = [padded_tokens, np.array([position], np.int64), mask, *self._audio, *self._cache]
+        logits, attention, *new_entries = self._session.call("step", inputs)
+        for cache, entry in zip(self._cache, new_entries, strict=True):
             cache[:, :, position : position + 1] = entry
         logits, attention = (self._session.to_numpy(output)[: self._count] for output in (logits, attention))
         if not np.isfinite(logits).all():

@@ -78,6 +78,7 @@ class SpeechWindow:
                 quietest moment shortly before `limit`.
         """
         pauses = [range(before.stop, after.start) for before, after in pairwise(self.regions)]
+        # Keep the pauses at which the first part, with its margin of silence, fits within `limit`.
         pauses = [pause for pause in pauses if pause.start + min(MARGIN, len(pause) // 2) <= limit]
         if pauses:
             # Prefer a long pause (up to 1 point), and a late pause (up to 2 points), which leads to fewer windows.
@@ -142,8 +143,8 @@ class SpeechSplitter:
         while window := self._take_window(is_last=is_last):
             self._held_back.append(window)
         if self._language is None:
-            speech = sum(window.num_speech_samples for window in self._held_back)
-            if not speech or (speech < LANGUAGE_SPEECH and not is_last):
+            num_speech_samples = sum(window.num_speech_samples for window in self._held_back)
+            if not num_speech_samples or (num_speech_samples < LANGUAGE_SPEECH and not is_last):
                 return
             self._language = LanguageSample(max(self._held_back, key=lambda held: held.num_speech_samples).samples)
         windows, self._held_back = self._held_back, []
@@ -155,9 +156,9 @@ class SpeechSplitter:
         """Remove the next window from the buffer, or return None if more audio is needed to choose it."""
         buffered = SpeechWindow(self._offset, self._samples, find_speech_regions(self._is_speech))
         buffered = buffered.crop(self._next_start - self._offset, len(self._samples))
-        regions = buffered.regions
+        regions = buffered.regions  # the sample ranges that contain speech
         if not regions:
-            self._discard_before(buffered.stop - LOOKAHEAD)
+            self._discard_before(buffered.stop - LOOKAHEAD)  # keep the end, where speech may be starting
             return None
         # The window ends with the region before the first long pause.
         last_region = next(

@@ -92,16 +92,16 @@ class Timm(FrameModel):
         name = settings.model_name
         if self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
-        self.timm_name, self.configuration = name, ""
+        self.timm_name, self.configuration = name, ""  # `configuration` is the hash of a Hub model's config file
         if name.startswith(HUB_PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
             config = _fetch_hub_config(name)
             self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
         self.info = _inspect_model(self.timm_name)
         self.dimension = tuple(self.info["shape"])
-        if settings.reads_patches:
+        if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
             size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
-            found = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
-            self._patch_source, self.dimension = select_patch_layers(found, settings.selection, name)
+            patch_info = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
+            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -120,7 +120,7 @@ class Timm(FrameModel):
             return _locate_hub_weights(model_name)
         info = _inspect_weights(model_name)
         weights = Weights(license=info["license"], paper=info["paper"], trained_on=info["tag"])
-        if info["architecture"] == "tf_efficientnet_lite0":
+        if info["architecture"] == "tf_efficientnet_lite0":  # an installed package may provide these weights
             path = find_packaged_file(lite0.PACKAGE, lite0.FILE)
             if path is not None:
                 return replace(weights, path=path, sha256=lite0.SHA256)
@@ -176,6 +176,7 @@ def _is_user_registered(name: str) -> bool:
 # one cache file per model.
 @disk_cached("timm", unless=lambda name: "timm" in sys.modules)
 def _inspect_weights(name: str) -> dict[str, Any]:
+    """Return the download location, license and origin of a timm model's pretrained weights."""
     import timm
 
     names = _list_names()
@@ -198,6 +199,7 @@ def _inspect_weights(name: str) -> dict[str, Any]:
 
 @disk_cached("timm", "torch", "torchvision", unless=_is_user_registered)
 def _inspect_model(name: str) -> dict[str, Any]:
+    """Return a timm model's number of classes, preprocessing and output shape, without loading its weights."""
     import timm.data
 
     from .modeling_timm import create_empty_model, infer_timm_output_shape

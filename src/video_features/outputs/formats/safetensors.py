@@ -41,6 +41,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     arrays = sorted(named.items(), key=lambda item: -item[1].itemsize)
     header = _build_header(arrays, {"__metadata__": {INDEX_KEY: index}})
     if len(header) > MAX_HEADER_BYTES:  # the predictions of a long film, for example
+        # Store the index as an array of bytes instead.
         arrays.append((INDEX_KEY, np.frombuffer(index.encode(), np.uint8)))
         header = _build_header(arrays, {})
     with path.open("xb") as file:
@@ -69,6 +70,7 @@ def _build_header(arrays: Sequence[tuple[str, npt.NDArray[Any]]], header: dict[s
 
 class SafetensorsReader(ShardReader):
     def __init__(self, file: IO[bytes]) -> None:
+        """Read a shard's header and its index of videos. Raises ValueError if the file is truncated."""
         self._file = file
         header_bytes = int.from_bytes(file.read(LENGTH_BYTES), "little")
         size = file.seek(0, io.SEEK_END)
@@ -78,8 +80,10 @@ class SafetensorsReader(ShardReader):
         file.seek(LENGTH_BYTES)
         self._arrays: dict[str, Any] = json.loads(file.read(header_bytes))
         metadata = self._arrays.pop("__metadata__", {})
-        if size != self._data_offset + max(array["data_offsets"][1] for array in self._arrays.values()):
+        data_bytes = max(array["data_offsets"][1] for array in self._arrays.values())
+        if size != self._data_offset + data_bytes:
             raise ValueError("the file is truncated")
+        # An index that is too large for the header is stored as an array of bytes.
         index_array = self._arrays.pop(INDEX_KEY, None)
         self.index: str = metadata[INDEX_KEY] if index_array is None else self._read(**index_array).tobytes().decode()
 

@@ -23,50 +23,57 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
 
 def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
-    """Return one list per MAX_EDL_EVENTS rows. Together they form one timeline."""
+    """Return the contents of edit decision list (EDL) files, each with at most MAX_EDL_EVENTS rows.
+
+    Together the files form one timeline. Without rows, there is one file without events.
+    """
     events = list(_iter_events(to_edits(rows)))
-    lists = []
+    files = []
     for first in range(0, max(1, len(events)), MAX_EDL_EVENTS):
         lines = ["TITLE: video_features"]
         was_drop_frame = None
         for number, (is_drop_frame, event) in enumerate(events[first : first + MAX_EDL_EVENTS], 1):
-            if is_drop_frame != was_drop_frame:
+            if is_drop_frame != was_drop_frame:  # an FCM (frame code mode) line applies until the next FCM line
                 lines += [f"FCM: {'DROP' if is_drop_frame else 'NON-DROP'} FRAME", ""]
             lines += [f"{number:03d}  {event}", ""]
             was_drop_frame = is_drop_frame
-        lists.append("\n".join(lines).encode("utf-8", "surrogateescape"))
-    return lists
+        files.append("\n".join(lines).encode("utf-8", "surrogateescape"))
+    return files
 
 
 def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
-    """Yield whether each event's source timecode is drop-frame, and the event without its number."""
+    """Yield (whether its source timecode is drop-frame, its EDL text without the event number) for each edit."""
     fps = next((edit.fps for edit in edits if edit.fps), DEFAULT_FPS)
     timecode_fps = max(1, round(fps))  # frames per second of timecode
     position = 0  # in frames, on the edited timeline
     for edit in edits:
-        start = edit.media.timecode or Timecode()
+        start = edit.media.timecode or Timecode()  # the timecode of the file's first frame
         source_timecode_fps = max(1, round(edit.fps or fps))
         start = start._replace(
             frames=start.frames * timecode_fps // source_timecode_fps
         )  # convert to the timeline's rate
-        origin = start.to_frames(timecode_fps)
+        origin_frame = start.to_frames(timecode_fps)
         first, stop = edit.to_frame_range(fps)
-        source = [
-            Timecode.from_frames(origin + k, timecode_fps, is_drop_frame=start.is_drop_frame) for k in (first, stop)
+        source_in_out = [
+            Timecode.from_frames(origin_frame + k, timecode_fps, is_drop_frame=start.is_drop_frame)
+            for k in (first, stop)
         ]
         if position == 0:  # The timeline uses drop-frame timecode if its first clip does.
             is_record_drop_frame = start.is_drop_frame
         end = position + stop - first
         # "Record" is the EDL term for the position on the edited timeline.
-        record = [Timecode.from_frames(k, timecode_fps, is_drop_frame=is_record_drop_frame) for k in (position, end)]
+        record_in_out = [
+            Timecode.from_frames(k, timecode_fps, is_drop_frame=is_record_drop_frame) for k in (position, end)
+        ]
         lines = [
-            f"AX       V     C        {' '.join(map(str, source + record))}",
+            # An auxiliary reel (AX), the video track (V), a cut (C), and four timecodes.
+            f"AX       V     C        {' '.join(map(str, source_in_out + record_in_out))}",
             f"* FROM CLIP NAME: {' '.join(edit.pure_path.name.split())}",
             # These comments let `read_list` read the EDL back without opening the video or being given its rate.
             f"* SOURCE FILE: {edit.path}",
             f"* FRAME RATE: {fps}",
         ]
-        if origin:
+        if origin_frame:
             lines.append(f"* START TIMECODE: {start}")
-        yield source[0].is_drop_frame, "\n".join(lines)
+        yield source_in_out[0].is_drop_frame, "\n".join(lines)
         position = end

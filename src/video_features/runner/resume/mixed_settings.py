@@ -53,7 +53,10 @@ class MixedSettingsNotice:
         self._has_warned = False
 
     def add(self, decision: Decision) -> None:
-        """Before a model's first new output is written, compare the run's settings with the model's saved outputs."""
+        """Before a model's first new output is written, compare the run's settings with the model's saved outputs.
+
+        Warns if at least half of these outputs have other settings. `decision` has each extractor's action for a video.
+        """
         overwrites = self._decider.run.overwrite
         for name, action in decision.actions.items():
             if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
@@ -64,13 +67,13 @@ class MixedSettingsNotice:
                 continue
             self._compared_names.add(name)
             example, num_same, num_other, is_only_code = self._compare(name)
-            if example is None or num_same > num_other:
+            if example is None or num_same > num_other:  # `example` describes an output with other settings
                 continue
             if overwrites:
-                self._overwritten_names.append(name)
+                self._overwritten_names.append(name)  # the run may replace these outputs, so `finish` checks again
             else:
                 hint = either(MATCH_HINT, "choose another output folder")
-                if is_only_code:
+                if is_only_code:  # only the code of the user's model differs
                     hint = either(ASSUME_UNCHANGED_HINT, "choose another output folder")
                 self._warn(Message("adding {} mixes the {}", decision.task.location, example, hints=[hint]))
 
@@ -88,22 +91,22 @@ class MixedSettingsNotice:
 
     def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:
         """Compare an extractor's settings with its saved outputs, or with a sample if the folder is not listed yet."""
-        known, run = self._decider.known, self._decider.run
+        known_videos, run = self._decider.known, self._decider.run
         provenance = self._decider.provenance[name]
-        if known is None or run.output_path is None:
+        if known_videos is None or run.output_path is None:  # there are no saved outputs to compare with
             return _Comparison()
-        exempt = list(PER_VIDEO_SETTINGS)
+        may_differ = list(PER_VIDEO_SETTINGS)
         if not run.show_pred:
-            exempt.append("pred_texts")  # prompts do not affect the embeddings
+            may_differ.append("pred_texts")  # prompts do not affect the embeddings
         with log_and_ignore(OutputError, log, "Cannot compare the settings of %s with the saved ones", name):
-            if not known.is_listed:
+            if not known_videos.is_listed:
                 sample = list_first_outputs(run.output_path, get_model_folder(provenance), MAX_SAMPLED_OUTPUTS)
                 index = OutputIndex(run.output_path, sample)
-            elif is_at_end:
+            elif is_at_end:  # list the folder again, because the run has changed it
                 index = open_run_index(run, [provenance.feature], trusts_folders=True)
             else:
-                index = known.list_outputs()
-            return _compare_outputs(index, name, provenance, exempt, only_existing=is_at_end)
+                index = known_videos.list_outputs()
+            return _compare_outputs(index, name, provenance, may_differ, only_existing=is_at_end)
         return _Comparison()
 
 
@@ -126,7 +129,7 @@ def _compare_outputs(
     example = None
     is_only_code = False
     num_same = num_other = 0
-    for positions in sorted(positions_by_kind.values(), key=len, reverse=True):
+    for positions in sorted(positions_by_kind.values(), key=len, reverse=True):  # the most common settings first
         entry = outputs[positions[0]].entry
         if entry.kind.provenance.model_label != provenance.model_label or not entry.names_video:
             continue

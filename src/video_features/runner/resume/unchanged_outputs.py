@@ -67,13 +67,19 @@ class UnchangedOutputs:
         self._extractors = extractors
         self._known = known
         self._provenance = provenance
-        self._rules = {one.name: FinishedOutputCheck(provenance[one.name], one.extras, run) for one in extractors}
+        self._rules = {
+            extractor.name: FinishedOutputCheck(provenance[extractor.name], extractor.extras, run)
+            for extractor in extractors
+        }
+        # The fast path reads only cached metadata, which is not enough with `verify`, `source_fps` or extra files.
+        # Setting `_sink` to None disables the fast path.
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
         self._legacy = legacy
 
     def skip(self, task: Task) -> list[Outcome] | None:
         """Return "skipped" outcomes if the video is unchanged and all its outputs are up to date, or else None."""
+        # `_sink` is None if the run's settings or output format rule out this fast path.
         if self._sink is None or task.error is not None or not task.is_local:
             return None
         outcomes = []
@@ -83,15 +89,17 @@ class UnchangedOutputs:
             if found is None:
                 return None
             entry, output = found
+            # The video or the settings have changed.
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
+            # The output is from an older release, or the table cells that the model reads have changed.
             if self._legacy.is_legacy(entry, extractor) or _has_other_cells(entry, task):
                 return None
             # The output's metadata must first be updated to name the equivalent version of the model's code.
             if provenance.counts_as and lacks_link(entry.kind.provenance, provenance):
                 return None
             if self._known is not None:
-                self._known.add_unless_listed(entry)
+                self._known.add_unless_listed(entry)  # another process may have written it since the listing
             features = output.features.with_name(task.name, extractor.name)
             outcome = Outcome(
                 task.location,

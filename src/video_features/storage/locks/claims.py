@@ -97,9 +97,10 @@ class ClaimManager:
                 self._holders[name] = _read_claim(self._folder / name)
 
     def _check_next_lease(self, names: set[str]) -> set[str]:
-        """Check the heartbeat of one claim owner, a different owner on each call, and remove its lease if expired.
+        """Return the names of the leases (heartbeat files) of the other processes that hold claims.
 
-        `names` lists the claims folder. Returns the names of the lease files that remain.
+        `names` are the file names in the claims folder. To limit I/O, each call checks only one lease, in rotation, and
+        deletes that lease if it has expired.
         """
         leases = names.intersection(self._holders.values())
         self._num_polls += 1
@@ -123,9 +124,12 @@ class ClaimManager:
             self._lease = None
 
     def _claim(self, sidecars: list[Path]) -> Claim | None:
-        """Claim all of these outputs or none of them. Start a new lease first if this process has no valid lease."""
+        """Claim (lock) all outputs with these sidecar files. If any is taken, claim none and return None.
+
+        Claims need a lease, which is this process's heartbeat file. A missing or lost lease is started first.
+        """
         if self._lease is not None and not self._lease.is_held():
-            self.close()
+            self.close()  # discard the lost lease
         if self._lease is None:
             self._lease = self._start_lease()
         claim = Claim(self._lease, self._held)
@@ -133,17 +137,22 @@ class ClaimManager:
             for sidecar, path in zip(sidecars, self.list_claim_files(sidecars), strict=True):
                 if not self._acquire(path, self._lease, sidecar):
                     return None
-                self._ownerless_since.pop(path, None)
+                self._ownerless_since.pop(path, None)  # the claim file has an owner now
                 claim.add(path)
             return claim
         finally:
-            if len(claim.paths) < len(sidecars):
+            if len(claim.paths) < len(sidecars):  # roll back a partial claim
                 claim.release()
 
     def _start_lease(self) -> Lease:
-        """Remove the leases of killed processes, and start this process's heartbeat."""
+        """Remove the leases of killed processes, and start this process's heartbeat.
+
+        A lease is a file that a process touches regularly to show that it is alive. Its `.name` companion holds the
+        lease's file name, and is the hard link target of the process's claim files.
+        """
         self._folder.mkdir(parents=True, exist_ok=True)
-        for name in {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}:
+        lease_names = {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}
+        for name in lease_names:
             # Failing to remove an old lease is not an error here, because it may never block this run.
             with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):
                 if self._has_expired(name):
@@ -163,7 +172,10 @@ class ClaimManager:
         return self._take_over(path, lease, sidecar)
 
     def _take_over(self, path: Path, lease: Lease, sidecar: Path) -> bool:
-        """Take over a claim if its process has died, and remove the partial files that it left."""
+        """Take over a claim if its process has died, and remove the partial files that it left.
+
+        `path` is the claim's lock file. Returns whether this process now holds the claim.
+        """
         owner = _read_claim(path)
         if not self._is_abandoned(path, owner):
             return False
@@ -173,13 +185,14 @@ class ClaimManager:
         if not self._acquire(guard, lease, guard):
             return False
         try:
-            if _read_claim(path) == owner:
+            if _read_claim(path) == owner:  # no other process has taken it over in the meantime
                 self._remove_abandoned(path, owner, sidecar)
         finally:
             _release_file(guard)
         self._ownerless_since.pop(path, None)
         if self._create(path, lease):
             return True
+        # Another process may have been faster. If this keeps happening for the same owner, the removal has no effect.
         self._takeovers[path, owner] += 1
         if self._takeovers[path, owner] >= MAX_TAKEOVERS:
             raise self._explain_failed_takeover(path, "it is still there after its removal")
@@ -216,7 +229,7 @@ class ClaimManager:
         except FileExistsError:
             # The link may be our own: a network file system repeats a request if the response was lost.
             return path not in self._held and _read_claim(path) == name
-        except OSError:
+        except OSError:  # the file system may not support hard links
             return _create_exclusive(path, name)
         return True
 

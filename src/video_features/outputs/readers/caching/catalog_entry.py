@@ -121,6 +121,10 @@ class CatalogEntry(NamedTuple):
         return json.loads(self.details)[-1]
 
     def to_metadata(self) -> OutputMetadata:
+        """Rebuild the output's full metadata from this compact entry. This is the inverse of `from_metadata`.
+
+        `kind` has the values and field names that a run's outputs share, and `details` has this video's own values.
+        """
         kind = self.kind
         source_values, lengths, sizes, checksums, preview_bytes, _ = json.loads(self.details)
         source = {field: getattr(self, field) for field in SOURCE_COLUMNS}

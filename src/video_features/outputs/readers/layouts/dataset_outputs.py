@@ -96,13 +96,14 @@ def list_shard_outputs(folder: Location, name: str) -> list[DatasetOutput]:
 
 
 def _find_enclosing_dataset(folder: Location, format: DatasetFormat) -> tuple[ShardedDataset, str]:
-    """Return the dataset that a folder belongs to, and the folder's path within it.
+    """Return the sharded dataset that a folder belongs to, and the folder's path within that dataset.
 
-    An unpacked video needs its dataset, because it may have moved into a shard by the time it is loaded.
+    Videos wait in a subfolder of the dataset until they are packed into shards. For such a subfolder, the enclosing
+    dataset is returned, because a video may have moved into a shard by the time it is loaded.
     """
     text = folder.as_posix() if isinstance(folder, Path) else folder
     match = UNPACKED_FOLDER_PATTERN.fullmatch(text)
-    if match is None:
+    if match is None:  # the folder is the dataset's root
         return ShardedDataset(open_storage(folder), "", format), ""
     root, subfolder, format_name = match.groups()
     shard_format = find_dataset_format(DATASET_FORMAT_SUFFIXES[format_name])

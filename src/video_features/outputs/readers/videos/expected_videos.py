@@ -90,13 +90,14 @@ class RunGroup:
         for video, run, addresses in self._iter_distinct_inputs():
             path = video.path
             latest_spelling = latest_spellings.setdefault(fold_name(path), path)
+            # Try the quick lookup by logged path first, and then the full search.
             expected = None
             if is_finished is not None and path == latest_spelling:
                 expected = _find_finished_in_place(video, run, index, addresses, is_finished)
             if expected is None:
                 expected = self._locate(video, run, index, located)
             if expected is None:
-                continue
+                continue  # already yielded, or no longer an input
             keys = [output.entry.key for output in expected.outputs if output.entry.key]
             if yielded_keys[video.id].isdisjoint(keys):  # a moved video is listed under both of its paths
                 yielded_keys[video.id].update(keys)
@@ -137,13 +138,14 @@ class RunGroup:
         has_outcome = self.get_latest_outcome(archive) is not None
         is_later = True
         # The runs are sorted latest first, so the runs that come before `run` here started after it.
-        for other, (paths, containing_files) in zip(self.runs, self._listed_paths, strict=True):
-            is_later = is_later and other is not run
-            if archive.path in paths:
+        for other_run, (paths, containing_files) in zip(self.runs, self._listed_paths, strict=True):
+            is_later = is_later and other_run is not run
+            if archive.path in paths:  # that run also lists the archive itself as an input
                 continue
-            if archive.path in containing_files and (is_later or not has_outcome):
+            lists_members = archive.path in containing_files
+            if lists_members and (is_later or not has_outcome):
                 return True
-            if is_later and not has_outcome and _has_scanned(other, archive):  # the archive has no videos
+            if is_later and not has_outcome and _has_scanned(other_run, archive):  # the archive has no videos
                 return True
         return False
 
@@ -176,6 +178,7 @@ class RunGroup:
         outputs = self._list_model_outputs(saved_video)
         if video.id is not None:
             outputs = [output for output in outputs if output.entry.stem == video.id]
+        # The lookup may have led to a video at another path, which has no outputs for this input.
         if not outputs and saved_video.path != video.path and self._is_obsolete(video, run, index):
             return None
         return ExpectedVideo(video, run, saved_video, outputs)
@@ -187,16 +190,17 @@ class RunGroup:
         before the driver logs them, so an interrupted run leaves some outputs unlogged.
         """
         run = next((run for run in self.runs if run.videos is None), None)
-        if run is None:
+        if run is None:  # every run has saved its input list
             return
-        seen = set(names)
-        unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in seen]
+        known_names = set(names)
+        unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in known_names]
         for saved_video in index.listing.list_videos(unseen):
             outputs = self._list_model_outputs(saved_video)
-            if outputs and seen.isdisjoint(output.name for output in outputs):
+            if outputs and known_names.isdisjoint(output.name for output in outputs):
                 times = segment_as_json(saved_video.segment) or {}
                 start, end = times.get("start_seconds"), times.get("end_seconds")
-                video = Video(saved_video.path, start, end, outputs[0].name.rpartition("/")[2])
+                video_id = outputs[0].name.rpartition("/")[2]
+                video = Video(saved_video.path, start, end, video_id)
                 yield ExpectedVideo(video, run, saved_video, outputs, is_listed=False)
 
     def _list_model_outputs(self, video: SavedVideo) -> list[SavedOutput]:
@@ -228,8 +232,10 @@ class RunGroup:
         if os.path.lexists(path) or source_exists(path):
             return False
         is_from_folder_scan = any(relative_parent(folder, video.path) is not None for folder in run.folders)
+        # The file is gone. Ignore it if only an older run's scan found it (`runs[0]` is the latest run).
         if is_from_folder_scan and run is not self.runs[0]:
             return True
+        # Also ignore it if it was deleted after its extraction, or if a later run has scanned its folder.
         later_runs = takewhile(lambda other: other is not run, self.runs)
         return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
 
@@ -250,15 +256,20 @@ def _find_finished_in_place(
     addresses: LocalAddresses,
     is_finished: Callable[[SavedOutput, RunMetadata], bool],
 ) -> ExpectedVideo | None:
-    """Return the video with a finished output that was saved under its path, time range and ID, or else None."""
+    """Look for a finished output that was saved under the video's logged path, time range and ID.
+
+    Returns the video together with that output, or None if there is no such output.
+    """
     lookup = index.listing.lookup
     positions = lookup.find_recorded_path(video.path)
     if not positions and not URL_PREFIX.match(video.path):
+        # Metadata may store a local path in another form than the run log does.
         positions = lookup.find_recorded_path(addresses.get(video.path))
     segment_key = get_segment_key(video.segment) if video.is_part else ""
     for position in positions:
         output = index.listing.outputs[position]
         entry = output.entry
+        # `entry.key` is 0 if the output is not in the catalog. A video without an ID accepts any file stem.
         is_match = entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem)
         if is_match and is_finished(output, run):
             return ExpectedVideo(video, run, None, [output], is_settled=True)
