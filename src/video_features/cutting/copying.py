@@ -59,7 +59,10 @@ class CopyingPass:
         self._audio_until = Fraction(0) if audio is None else audio.start_seconds
 
     def run(self, tasks: Sequence[ClipTask]) -> Iterator[CutResult]:
-        """Yield each clip when it is finished. `tasks` are sorted by start."""
+        """Stream-copy all clips in one pass over the source, and yield each clip when it is finished.
+
+        `tasks` are sorted by start. Clips may overlap, so each packet goes to all active clips.
+        """
         for task in tasks:
             try:
                 span = self._planner.plan(task.segment)
@@ -71,16 +74,16 @@ class CopyingPass:
         try:
             for packet in self._read_packets():
                 raise_if_stopped()
-                self._note_time(packet)
-                for copy in self._active.copy():
-                    yield from self._advance(copy, packet)
+                self._note_time(packet)  # also moves clips that are about to start from `_waiting` to `_active`
+                for clip in self._active.copy():
+                    yield from self._advance(clip, packet)
             # The source has ended, so finish all remaining clips.
             self._active += self._waiting
-            for copy in self._active.copy():
-                yield from self._advance(copy, None)
+            for clip in self._active.copy():
+                yield from self._advance(clip, None)
         finally:
-            for copy in self._active:
-                _discard(copy)
+            for clip in self._active:
+                _discard(clip)
 
     def _read_packets(self) -> Iterator[Packet[Any]]:
         """Yield the packets until all clips have ended, seeking over long gaps between clips."""
@@ -91,12 +94,13 @@ class CopyingPass:
         last_seek = Fraction(0)
         while self._active or self._waiting:
             if not self._active and is_seekable(video):
-                start = self._waiting[0].span.start_seconds - MARGIN_SECONDS
-                if start - max(last_seek, self._video_until) > MIN_SEEK_SECONDS:
-                    ticks = int(start / video.stream.time_base) + video.container.start_ticks(video.stream)
+                target_seconds = self._waiting[0].span.start_seconds - MARGIN_SECONDS
+                current_seconds = max(last_seek, self._video_until)
+                if target_seconds - current_seconds > MIN_SEEK_SECONDS:
+                    ticks = int(target_seconds / video.stream.time_base) + video.container.start_ticks(video.stream)
                     handle.seek(ticks, stream=video.stream)
                     packets = iter_packets(handle, *streams)
-                    last_seek = start
+                    last_seek = target_seconds
             packet = next(packets, None)
             if packet is None:
                 return
@@ -122,7 +126,7 @@ class CopyingPass:
             if packet is not None:
                 self._write(remuxer, copy.span, packet)
                 if remuxer.missing_packets or not self._has_all_audio(copy.span):
-                    return
+                    return  # the clip needs more packets
             result: CutResult = copy.task, self._finish(copy, remuxer)
         except (MediaError, OSError) as error:
             _discard(copy)
@@ -159,6 +163,7 @@ class CopyingPass:
         return self._video_until > limit and self._audio_until <= limit
 
     def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
+        """Close a stream-copied clip's file and describe it. Warns if the clip should have audio but has none."""
         if remuxer.missing_packets:
             raise self._error("some packets of this range were not found")
         remuxer.finish()
@@ -170,6 +175,7 @@ class CopyingPass:
                 "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
         start, end = float(span.start_seconds), float(span.end_seconds)
+        # The seconds that stream copying has added before and after the requested range.
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, self._suffix, start, end, span.frames, widened)
 

@@ -60,15 +60,17 @@ class TimeSteps:
             padding: How many of the frames are repeats of the last one.
             count: The number of steps in the model's output.
         """
-        if self.frames is not None:
-            frames = len(items) - padding
+        if self.frames is not None:  # a video model: each step covers `self.frames` frames
+            num_real_frames = len(items) - padding
             spans = []
-            for first in range(0, frames, self.frames):
+            for first in range(0, num_real_frames, self.frames):
                 stop = first + self.frames
-                spans.append(EmbeddingSpan(items[first].seconds, items[stop - 1].end_seconds, max(0, stop - frames)))
+                num_padded = max(0, stop - num_real_frames)
+                spans.append(EmbeddingSpan(items[first].seconds, items[stop - 1].end_seconds, num_padded))
             return tuple(spans)
-        assert self.seconds is not None
+        assert self.seconds is not None  # an audio model: each step lasts `self.seconds`
         (audio,) = items
+        # For audio, `padding` counts the steps that are all padding.
         starts = [audio.seconds + step * self.seconds for step in range(count - audio.padding)]
         return tuple(EmbeddingSpan(start, start + self.seconds) for start in starts)
 

@@ -26,12 +26,13 @@ class IgnoredColumnCheck:
         self._has_warned = False
 
     def add(self, video: Video, cells: Mapping[str, Any] | None) -> None:
+        """Note a table row, and warn once if a previous row has the same video and time range but different cells."""
         if self._has_warned or not cells or video.is_in_memory:
             return
         earlier_cells = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)
         if len(self._rows) > MAX_REMEMBERED_ROWS:
-            self._rows.popitem(last=False)
-        if earlier_cells is cells:
+            self._rows.popitem(last=False)  # forget the oldest row
+        if earlier_cells is cells:  # the first row with this video and time range
             return
         # Compare the cells as text, since a cell may be NaN or an array.
         differing_columns = [

@@ -234,13 +234,13 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
                 f"no single file at any depth of {videos.root} fits; compare the listed name with the file names there"
             ],
         )
-    folder = Path(file).expanduser().parent
-    root = folder if path_exists(str(folder / first)) else "DIR"
+    list_folder = Path(file).expanduser().parent
+    suggested_root = list_folder if path_exists(str(list_folder / first)) else "DIR"
     raise MediaError(
         cause,
         hints=[
             "relative paths start at the working directory",
-            Hint("give the folder of the videos with {video_root}", video_root=root),
+            Hint("give the folder of the videos with {video_root}", video_root=suggested_root),
         ],
     )
 
@@ -276,16 +276,19 @@ def _open(name: str) -> contextlib.AbstractContextManager[Any]:
 
 
 def _read_rows(opened: Any, is_name: Callable[[str], bool], fields: Sequence[str]) -> Iterable[TableRow]:
-    """Choose the reader by the file's first bytes. `is_name` checks whether a text names an existing file."""
+    """Choose the reader by the file's first bytes. `is_name` checks whether a text names an existing file.
+
+    `fields` are the column names in a `video_root` pattern.
+    """
     if not isinstance(opened, BufferedReader):  # sys.stdin was replaced by a text stream
         return read_text_rows(opened, is_name, fields=fields)
-    start = opened.peek(8)
-    if start.startswith(b"PK\x03\x04"):  # a ZIP archive
+    first_bytes = opened.peek(8)
+    if first_bytes.startswith(b"PK\x03\x04"):  # a ZIP archive, as an .xlsx file is
         return read_workbook_rows(BytesIO(opened.read()), is_name, fields)
-    if start.startswith(b"PAR1\x15"):  # Parquet; the fifth byte rules out a text that starts with "PAR1"
+    if first_bytes.startswith(b"PAR1\x15"):  # Parquet; the fifth byte rules out a text that starts with "PAR1"
         return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
-        if start.startswith(signature):
+        if first_bytes.startswith(signature):
             raise SettingsError(message)
     return read_text_rows(open_as_text(opened), is_name, fields=fields)
 
@@ -318,7 +321,7 @@ class _ListReader:
         self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
-        self.fields = [] if self._root is None else self._root.fields
+        self.fields = [] if self._root is None else self._root.fields  # the column names in a `video_root` pattern
         self.has_root = video_root is not None
         self._precut = precut
         self._fps = parse_cell_fps(source_fps)
@@ -378,10 +381,8 @@ class _ListReader:
             yield _drop_range(entry) if verdict is Verdict.CUT else entry
         longer_files = detector.list_longer_files()
         if longer_files:
-            count, example = (
-                pluralize(len(longer_files), "longer file"),
-                escape_unprintable(display_location(longer_files[0])),
-            )
+            count = pluralize(len(longer_files), "longer file")
+            example = escape_unprintable(display_location(longer_files[0]))
             self._warn(Message("the listed range still applies to {}, such as {}", count, example, hints=[PRECUT_HINT]))
         detector.save()
         if unclear_paths:
@@ -402,10 +403,10 @@ class _ListReader:
             if self._root is None or not self._root.may_have_moved(entry.video.path):
                 yield entry
                 continue
-            remaining = [entry, *entries]
-            moved = self._root.find_moved()
+            remaining = [entry, *entries]  # exhausts `entries`, so this is the outer loop's last iteration
+            new_paths = self._root.find_moved()
             for video, row, columns in remaining:
-                yield _Entry(replace(video, source=moved.get(video.path, video.path)), row, columns)
+                yield _Entry(replace(video, source=new_paths.get(video.path, video.path)), row, columns)
 
     def _parse_rows(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Convert rows to entries, after rewriting the tables of LeRobot, BORIS and Charades as plain segments."""
@@ -420,20 +421,20 @@ class _ListReader:
     def _parse_group(self, rows: Iterator[TableRow], sample_size: int) -> Iterator[_Entry]:
         """Convert rows that have the same columns. The columns' roles are inferred from the first rows."""
         sample = list(islice(rows, sample_size))
-        columns = None
+        columns = None  # {role: column name}, such as {"start": "onset"}
         for row in chain(sample, rows):
             try:
-                nested = find_nested_column(row.cells)
-                if nested and self._needs_times:
-                    raise SettingsError(f"time ranges nested in {nested!r} are not supported; {CONVERT_HINT}")
+                nested_column = find_nested_column(row.cells)
+                if nested_column and self._needs_times:
+                    raise SettingsError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
                 if columns is None:
                     columns = self._assign_columns([sampled.cells for sampled in sample])
                     self._has_decimal_commas = _uses_decimal_commas(sample, columns)
                 video = self._to_video(columns, row)
             except SettingsError as error:
                 raise SettingsError(Message("{}: {}", row.place, error)) from None
-            if nested:  # as in ActivityNet's annotations, whose features cover entire videos
-                self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
+            if nested_column:  # as in ActivityNet's annotations, whose features cover entire videos
+                self._warn(f"ignoring the time ranges nested in {nested_column!r}; to use them, {CONVERT_HINT}")
             yield _Entry(video, row, columns)
 
     def _skip_repeated_headers(self, rows: Iterable[TableRow]) -> Iterator[TableRow]:
@@ -444,18 +445,22 @@ class _ListReader:
                 yield row
 
     def _find_labeled_video(self, names: Iterable[str]) -> str:
-        """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv."""
-        stems = video_stems(self._file)
+        """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv.
+
+        `names` are the table's column names. Raises SettingsError if no video is found.
+        """
+        stems = video_stems(self._file)  # ["talk.en", "talk"] for talk.en.vtt
         remedy = ""
         if is_label_table(names):
+            # The bare name is enough if only the table's times are used, or if a `video_root` pattern builds the path.
             if self._needs_times or self.fields:
                 return stems[-1]
             if self._root is not None and has_media_suffix(self._root.text) and not Path(self._root.text).is_dir():
-                return self._root.text
+                return self._root.text  # `video_root` is the video itself
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video
-            if self._allow_names:
+            if self._allow_names:  # the video will not be opened
                 return stems[-1]
             location = display_location(folder)
             remedy = Message(
@@ -468,7 +473,11 @@ class _ListReader:
         )
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
-        """Return {role: column name}, such as {"path": "file", "start": "onset"}. Warn if a time column is missing."""
+        """Return {role: column name}, such as {"path": "file", "start": "onset"}. Warn if a time column is missing.
+
+        `self.fields` are the column names in a `video_root` pattern. If neither a column nor the pattern names the
+        videos, the table describes a single video, which is stored in `_labeled_video`.
+        """
         columns = assign_columns(rows, has_root=self.has_root, fields=self.fields)
         if "path" in columns:
             if not self.fields:
@@ -488,23 +497,25 @@ class _ListReader:
         """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
         if "start" in columns and ("end" in columns or "length" in columns):
             return columns
-        range_column, unknown = inspect_other_columns(rows, columns)
-        if "start" in columns and not self._precut:
+        range_column, unknown_columns = inspect_other_columns(rows, columns)
+        if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(
                 Message("no end or duration column, so each segment extends to the end of its video", hints=hints)
             )
         if range_column:
             return columns | {"start": range_column, "end": range_column}
-        if unknown and not self._uses_columns:
-            self._warn(f"ignoring unknown columns: {', '.join(unknown)} (for segments: start_seconds, end_seconds)")
+        if unknown_columns and not self._uses_columns:
+            self._warn(
+                f"ignoring unknown columns: {', '.join(unknown_columns)} (for segments: start_seconds, end_seconds)"
+            )
         return columns
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
         """Build a row's video from its path, times and ID. `columns` is {role: column}."""
         path = self._find_path(columns, row.cells)
         name = _read_id(row, columns["id"], path) if "id" in columns else ""
-        if not (path + name).isascii():
+        if not (path + name).isascii():  # repair text from a table that is not UTF-8
             original = path + name
             path = match_spelling_on_disk(path)
             name = decode_cp1252(name)
@@ -514,12 +525,13 @@ class _ListReader:
             start, end = self._parse_times(columns, row, path)
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", path, error)) from None
-        clip = None if self._root is None else self._root.find_clip(path, start, end)
-        if clip is not None and self._precut is not False:
-            if self._precut is None:
+        # If the video is missing, `video_root` may have a file cut to this range, such as ID_000117_000127.mp4.
+        precut_file = None if self._root is None else self._root.find_clip(path, start, end)
+        if precut_file is not None and self._precut is not False:
+            if self._precut is None:  # the user has not said whether the files are cut
                 self._warn("files that are named after their time ranges are already cut, so each is read whole")
             start = end = None
-        return Video(clip or path, start, end, name or None)
+        return Video(precut_file or path, start, end, name or None)
 
     def _find_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         path = self._resolve_path(columns, cells)
@@ -528,14 +540,15 @@ class _ListReader:
     def _resolve_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         """Return the path of a row's video, with `video_root` applied. `columns` is {role: column}."""
         column = columns.get("path", "")
+        # A table without a path column, such as talk.srt, describes a single video.
         path = cell_text(cells.get(column)) if column else self._labeled_video
-        if self._root is not None and self._root.fields:
+        if self._root is not None and self._root.fields:  # a pattern, such as videos/{youtube_id}.mp4
             return self._root.fill(lambda field: _get_pattern_cell(field, cells, path))
         if not column:
             return path
         if not path or isinstance(cells[column], (list, dict)):
             raise SettingsError(f"expected a path in the column {column}, found {short_repr(cells[column])}")
-        if path == column and len(cells) > 1:
+        if path == column and len(cells) > 1:  # a plain list's first line may have been taken for a header
             raise SettingsError(f"{path} is also the name of a column; if this is a list, add the header line `path`")
         if self._root is not None:
             return self._root.join(path)
@@ -555,12 +568,16 @@ class _ListReader:
             raise SettingsError(f"{path} is the name of a video, not a file", hints=[hint])
 
     def _parse_times(self, columns: dict[str, str], row: TableRow, path: str) -> tuple[float | None, float | None]:
-        """Return a row's start and end in seconds, each None if absent."""
+        """Return a row's start and end in seconds, each None if absent.
+
+        `columns` maps roles to column names, as in {"start": "onset"}.
+        """
         cells = _get_time_cells(row, columns)
         fps = self._fps
         if "fps" in columns:
             fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
         times = self._convert_times(cells, columns, row, path, fps) if cells else {}
+        # A label file lists the segments of one video, so a row without times means nothing.
         if "path" not in columns and self.is_label_file and not times:
             raise SettingsError("this row has neither a start nor an end; remove it")
         start, end = times.get("start"), times.get("end")
@@ -588,10 +605,14 @@ class _ListReader:
     def _check_missing_times(
         self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
     ) -> None:
-        """Warn if a row's missing start or end may be a mistake. An empty end is fine: it means the video's end."""
+        """Warn if a row's missing start or end may be a mistake. An empty end is fine: it means the video's end.
+
+        `columns` maps roles, such as "start", to column names. A missing time is reported once per role, and only if
+        some row has had a column for that role.
+        """
         self._seen_roles |= TIME_ROLES & columns.keys()
         if self._needs_times and not self._seen_roles:
-            if len(row.cells) > 1:
+            if len(row.cells) > 1:  # a table, not a plain list of paths
                 raise SettingsError(f"no start or end column among {short_repr(', '.join(row.cells))}; {CONVERT_HINT}")
             self._warn("it has no times, so each video is one segment")
         unreported = self._seen_roles - self._reported_roles
@@ -720,20 +741,22 @@ class _TimecodeOrigins:
         For a video that starts at 10:00:00:00, 10:00:05:00 becomes 00:00:05:00. Returns {} if no conversion applies.
         """
         base = max(1, round(fps))  # frames per second of timecode: 30 for 29.97
-        origin, seconds = row.origin, None
+        # The origin is the timecode of the video's first frame. `row.is_event` means that the row is from an EDL.
+        origin, video_seconds = row.origin, None
         if origin is None:
             declared = self._probe(path, row.is_event)
-            origin, seconds = declared.timecode, declared.seconds
+            origin, video_seconds = declared.timecode, declared.seconds
+        # There is no origin to subtract, or a timecode is invalid at this frame rate.
         if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
             return {}
         starts_at_zero = origin.to_frames(base) == 0
-        if starts_at_zero and not row.is_event:
+        if starts_at_zero and not row.is_event:  # the timecodes already count from the first frame
             return {}
         if not starts_at_zero:
             self._warn_if_modes_differ(timecodes, origin, base)
             # The start timecode comes from the video file, and the table's author may have counted from zero.
             if row.origin is None:
-                num_frames = (seconds or ASSUMED_DURATION_SECONDS) * float(fps)
+                num_frames = (video_seconds or ASSUMED_DURATION_SECONDS) * float(fps)
                 if not self._counts_from_origin(timecodes, origin, base, num_frames, is_edl=row.is_event):
                     return {}
         elapsed = {role: _count_elapsed_frames(timecode, origin, base) for role, timecode in timecodes.items()}

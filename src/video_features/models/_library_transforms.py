@@ -99,7 +99,7 @@ def _parse_transform(transform: Any) -> dict[str, Any]:
         raise ValueError(interpolation)
     return {
         "resize": tuple(transform.resize_size),
-        "interpolation": "" if is_video else interpolation,
+        "interpolation": "" if is_video else interpolation,  # "" is bilinear without antialiasing
         "rounds_levels": is_video,
         "crop": crop if is_video else (*crop, *crop),
         **_parse_normalization(transform),
@@ -135,8 +135,8 @@ def _parse_step(name: str, step: Any) -> tuple[str, dict[str, Any]]:
         return "resize", {"resize": size, "longest": step.longest, "interpolation": step.interpolation.value}
     if name in ("CenterCrop", "CenterCropOrPad"):
         fill = getattr(step, "fill", 0)
-        channels = tuple(fill) if isinstance(fill, (list, tuple)) else (fill,) * 3
-        return "crop", {"crop": tuple(step.size), "fill": channels}
+        fill_rgb = tuple(fill) if isinstance(fill, (list, tuple)) else (fill,) * 3
+        return "crop", {"crop": tuple(step.size), "fill": fill_rgb}
     if name in ("ToTensor", "MaybeToTensor"):
         return "to_tensor", {}
     if name == "Normalize":

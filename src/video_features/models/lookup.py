@@ -87,13 +87,13 @@ def resolve_settings(
     """
     resolved = address_settings(selections, settings)
     for name, (feature, model) in selections.items():
-        if model is None:
+        if model is None:  # the name is a plain feature, which implies no model
             continue
-        setting = str(get_model_setting(registry.family(feature).Settings))
-        key = f"{name}.{setting}"
+        model_setting = str(get_model_setting(registry.family(feature).Settings))
+        key = f"{name}.{model_setting}"
         requested = resolved.get(key)
-        if requested is None and len(selections) == 1:
-            requested = resolved.get(setting)
+        if requested is None and len(selections) == 1:  # with one extractor, the key needs no prefix
+            requested = resolved.get(model_setting)
         if requested is not None or key not in base:
             resolved[key] = _choose_model(name, model, requested)
     return resolved
@@ -112,7 +112,7 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
     prefixes = [*features, *features.values()]
     sections: dict[str, dict[str, Any]] = {name: {} for name in ("", *prefixes)}  # "" is for all extractors
     for key, value in settings.items():
-        if key and key in sections and isinstance(value, Mapping):
+        if key and key in sections and isinstance(value, Mapping):  # nested settings
             sections[key].update(drop_empty_values(value))
         elif key in features and value is None:  # an empty section of a YAML file
             continue
@@ -133,16 +133,17 @@ def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> di
 
     An alias is left as it is if one of the features has a real setting of that name.
     """
-    classes = [registry.family(feature).Settings for feature in features]
-    setting_names = {name for cls in classes for name in get_setting_names(cls)}
+    settings_classes = [registry.family(feature).Settings for feature in features]
+    setting_names = {name for cls in settings_classes for name in get_setting_names(cls)}
     setting_by_alias = {ALIASES["model_name"]: "model_name"}
-    if "model_name" not in setting_names:
-        setting_by_alias[ALIASES["model_name"]] = _find_model_setting(classes)
+    if "model_name" not in setting_names:  # the features may select their model with another setting
+        setting_by_alias[ALIASES["model_name"]] = _find_model_setting(settings_classes)
     setting_by_alias |= {ALIASES[setting]: setting for setting in ("extraction_fps", "colours")}
     resolved = {}
     for key, value in settings.items():
         name = key if key in setting_names else setting_by_alias.get(key, key)
-        if name != key and name in settings:
+        is_alias = name != key
+        if is_alias and name in settings:
             raise SettingsError(f"{key} and {name} are the same setting: give only one of them")
         resolved[name] = value
     return resolved
@@ -249,6 +250,7 @@ def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) ->
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
             intended = select(model, use_hub=is_unknown and not is_typo)
+            # Do not suggest what the user has already asked for.
             return None if intended in (Selection(feature), Selection(feature, model)) else intended
     return None
 
@@ -277,13 +279,13 @@ def _check_has_owner(entry: Entry, requested: str) -> None:
 
     For `whisper --model tiny`, the error suggests `openai/whisper-tiny`.
     """
-    if "/" in requested or _config_path(requested).parent.is_dir():
+    if "/" in requested or _config_path(requested).parent.is_dir():  # a repository or a local folder
         return
     listed = [model for model in registry.family(entry.feature).list_models() if entry.name in model.casefold()]
-    sized = [model for model in listed if model.casefold().endswith(f"/{entry.name}-{requested.casefold()}")]
-    close = sized or _find_close_repositories(requested, listed)
-    if close:
-        advice = f"did you mean {' or '.join(close)}?"
+    exact_matches = [model for model in listed if model.casefold().endswith(f"/{entry.name}-{requested.casefold()}")]
+    suggestions = exact_matches or _find_close_repositories(requested, listed)
+    if suggestions:
+        advice = f"did you mean {' or '.join(suggestions)}?"
     else:
         advice = f"give a folder or a repository, such as {entry.model}; see `video-features models {entry.name}`"
     raise SettingsError(f"unknown {entry.name} model {short_repr(requested)}: {advice}")
@@ -385,7 +387,7 @@ def _select_repository(name: str) -> Selection:
     """Download the config of a Hub repository, and select the feature that runs it."""
     repository, revision = split_revision(name)
     location = Weights(repository=repository, revision=revision, filenames=(CONFIG_FILE,))
-    command = f"video-features weights fetch {shell_quote(name)}"
+    command = f"video-features weights fetch {shell_quote(name)}"  # suggested if the download fails
     try:
         config = _read_config(resolve_weights(location, model=name, setting=None, command=command).path)
     except WeightsError as error:

@@ -38,7 +38,11 @@ FINITE_CHECK_BLOCK_SIZE = 1 << 22  # optical flow may not fit in memory
 def check_sidecar_output(
     storage: Storage, paths: OutputPaths, metadata: OutputMetadata, format: Format, extras: ExtraFiles, *, verify: bool
 ) -> None:
-    """Check an output's arrays for damage, and also its predictions and preview if they are requested or exist."""
+    """Check an output's arrays for damage, and also its predictions and preview if they are requested or exist.
+
+    File sizes are always compared with the sidecar file's `metadata`. Local files are also opened. The arrays are
+    loaded only with `verify`, or if the metadata lacks their sizes.
+    """
     is_local = isinstance(storage.root, Path)
     if is_local or verify:
         extras = _with_existing_extras(storage, paths, metadata, extras)
@@ -102,10 +106,11 @@ def _check_array_shapes(
 def check_reference_output(output: ReferenceOutput, *, verify: bool) -> None:
     """Check array files that have no sidecar. A file that opens counts as intact, even if it does not hold features."""
     storage = output.folder.storage
-    if not verify and not isinstance(storage.root, Path):
+    if not verify and not isinstance(storage.root, Path):  # remote files are read only with `verify`
         return
     for name in map(output.folder.path, output.names.values()):
-        check_array_file(storage, name, output.format, _check_file_size(storage, name, None))
+        size = _check_file_size(storage, name, None)  # raises if the file is missing
+        check_array_file(storage, name, output.format, size)
     if verify:
         try:
             features = output.load()
@@ -124,6 +129,7 @@ def check_array_file(storage: Storage, name: str, format: Format, size: int, sha
                     raise ValueError("the file is truncated")
         else:
             with open_stored_file(storage, name) as file:
+                # A format's `probe` checks a file without loading the array. For a large file, skip the shape check.
                 if format.probe is not None and (shape is None or size > PROBE_ABOVE_BYTES):
                     format.probe(file)
                     return

@@ -56,11 +56,12 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
         return None
     _check_recipe_name(recipe, run)
     _check_one_model_per_feature(recipe, request)
-    if any(file.is_shared for file in recipe.files) and importlib.util.find_spec("h5py") is None:
+    needs_hdf5 = any(file.is_shared for file in recipe.files)
+    if needs_hdf5 and importlib.util.find_spec("h5py") is None:
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
     needed_keys = _list_needed_keys(recipe)
     recipe.check({extractor.feature: extractor.vf_output_spec.count_crops(needed_keys) for extractor in extractors})
-    if isinstance(run.output_path, str):
+    if isinstance(run.output_path, str):  # a URL; a local folder is a Path
         log.warning(
             Message(
                 "the files of {} are written only to a local folder",
@@ -112,12 +113,12 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     """
     provenances = list(provenances)
     files = _list_files(recipe, root, provenances)
-    index = _get_index_path(recipe, root)
-    written = _read_index(recipe, root)
+    index_path = _get_index_path(recipe, root)
+    written = _read_index(recipe, root)  # the files written so far; `update` adds to this index
     outdated = [file for file in files if run.verify or not file.is_complete(written)]
     if not outdated:
         return 0
-    with hold_claim(root, index, run.claim_seconds):
+    with hold_claim(root, index_path, run.claim_seconds):  # locks the index against other processes
         written = _read_index(recipe, root)  # another process may have written the same files
         # A file that holds all videos must include any videos that another process has just finished, so list them
         # again.
@@ -127,41 +128,42 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
             pending = (file for file in outdated if run.verify or not file.is_complete(written))
             return sum(file.update(written, overwrite=run.overwrite) for file in pending)
         finally:
-            write_cache_entry(index, recipe.name, json.dumps(written))
+            write_cache_entry(index_path, recipe.name, json.dumps(written))
 
 
 def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], run: RunSettings) -> None:
     """Remove the recipe's files for the videos with these output names."""
-    index = _get_index_path(recipe, root)
-    with hold_claim(root, index, run.claim_seconds):
-        written = _read_index(recipe, root)
+    index_path = _get_index_path(recipe, root)
+    with hold_claim(root, index_path, run.claim_seconds):
+        written = _read_index(recipe, root)  # the files written so far; each removal updates this index
         videos = list(videos)
         for file in recipe.files:
-            if file.is_shared:
+            if file.is_shared:  # one HDF5 file holds all videos
                 _SharedFile(file, root / recipe.name, {}).remove_videos(videos, written)
             else:
                 for video in videos:
                     _VideoFile(file, root / recipe.name, video, {}).remove(written)
-        write_cache_entry(index, recipe.name, json.dumps(written))
+        write_cache_entry(index_path, recipe.name, json.dumps(written))
 
 
 def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -> list[_VideoFile | _SharedFile]:
     """List the recipe's files for all videos that have the features that the files need."""
-    videos: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
+    outputs_by_video: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
-            videos[output.name][output.feature] = output
+            outputs_by_video[output.name][output.feature] = output
     files: list[_VideoFile | _SharedFile] = []
     for file in recipe.files:
-        parts = {}
-        for video, outputs in sorted(videos.items()):
-            if file.features <= outputs.keys():
+        files_by_video = {}
+        for video, outputs in sorted(outputs_by_video.items()):
+            has_needed_features = file.features <= outputs.keys()
+            if has_needed_features:
                 inputs = {name: outputs[name] for name in sorted(file.features)}
-                parts[video] = _VideoFile(file, root / recipe.name, video, inputs)
-        if file.is_shared and parts:
-            files.append(_SharedFile(file, root / recipe.name, parts))
+                files_by_video[video] = _VideoFile(file, root / recipe.name, video, inputs)
+        if file.is_shared and files_by_video:  # one HDF5 file holds all videos
+            files.append(_SharedFile(file, root / recipe.name, files_by_video))
         else:
-            files += parts.values()
+            files += files_by_video.values()
     return files
 
 
@@ -197,12 +199,16 @@ class _VideoFile:
 
     @cached_property
     def paths(self) -> list[Path]:
-        """The file paths. Empty, with a warning, if the features have the wrong shapes."""
+        """The video's file paths, one per spatial crop if each crop has its own file.
+
+        Empty, with a warning, if the features have the wrong shapes for the recipe.
+        """
         shapes = {
             name: {key: tuple(shape) for key, shape in output.metadata_json["shapes"].items()}
             for name, output in self.outputs.items()
         }
         try:
+            # Computing each array's shape validates it. The first shape, (N, crops, …), gives the number of crops.
             shape, *_ = [array.shape(shapes) for array in self.file.arrays.values()]
         except ValueError as error:
             where = self.folder / self.file.path.format(video=self.video, crop="N")
@@ -250,13 +256,14 @@ class _VideoFile:
             written.pop(self.name, None)
 
     def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
-        """Remove the files of crops that no longer exist, write the others, and return how many were written.
+        """Write the video's file, or one file per spatial crop, and return how many files were written.
 
-        Raises OutputError if another file is in the way, such as the benchmark's published file, unless `overwrite`.
+        `written` is the index of the files that we wrote, and is updated in place. Raises OutputError if another file
+        is in the way, such as the benchmark's published file, unless `overwrite`.
         """
         previously_written = self._written_paths(written)
-        self.remove(written, keep=len(self.paths))
-        if not self.paths:
+        self.remove(written, keep=len(self.paths))  # a previous run may have had more crops
+        if not self.paths:  # the features have the wrong shapes for this file
             return 0
         arrays = self.build_arrays()
         for crop, path in enumerate(self.paths):
@@ -294,16 +301,22 @@ class _SharedFile:
         return written.get(self.file.path) == [self.input_digest, _file_size(self.path)] and h5py.is_hdf5(self.path)
 
     def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
-        """Write the HDF5 file and return 1. Raises OutputError if a foreign file is in the way, unless `overwrite`."""
+        """Write the HDF5 file with all videos, and return the number of files written, which is always 1.
+
+        `written` is the index of the files that we wrote, and is updated in place. Raises OutputError if a file that we
+        did not write is in the way, unless `overwrite`.
+        """
         import h5py
 
-        fitting = [part for part in self.videos.values() if part.paths]
+        # A video has no `paths` if its features have the wrong shapes for the recipe.
+        valid_videos = [entry for entry in self.videos.values() if entry.paths]
         with WriteGuard().write(self.path) as temporary:
             with h5py.File(temporary, "w-", locking=False) as file:
-                for part in fitting:
-                    for name, array in part.build_arrays().items():
-                        file[name.format(video=part.video)] = array
+                for entry in valid_videos:
+                    for name, array in entry.build_arrays().items():
+                        file[name.format(video=entry.video)] = array
             if not overwrite and self.file.path not in written:
+                # A run that was killed may have written the same file without updating the index.
                 is_same = partial(filecmp.cmp, temporary, self.path, shallow=False)
                 WriteGuard().check_replaceable(self.path, "extract", is_same)
         written[self.file.path] = [self.input_digest, _file_size(self.path)]
@@ -313,8 +326,9 @@ class _SharedFile:
         """Rewrite the HDF5 file without the datasets of these videos, and mark it as outdated in the index."""
         import h5py
 
-        removed = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
-        if not removed or self.file.path not in written or not h5py.is_hdf5(self.path):
+        removed_datasets = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
+        # Leave the file alone if there is nothing to remove, if we did not write it, or if it is missing or damaged.
+        if not removed_datasets or self.file.path not in written or not h5py.is_hdf5(self.path):
             return
         with (
             WriteGuard().write(self.path) as temporary,
@@ -324,9 +338,9 @@ class _SharedFile:
             paths: list[str] = []
             old.visit(paths.append)
             for name in paths:
-                if name not in removed and isinstance(old[name], h5py.Dataset):
+                if name not in removed_datasets and isinstance(old[name], h5py.Dataset):
                     new[name] = old[name][()]
-        written[self.file.path] = ["", _file_size(self.path)]
+        written[self.file.path] = ["", _file_size(self.path)]  # an empty input digest never matches
 
 
 def _file_size(path: Path) -> int | None:
@@ -366,23 +380,23 @@ def _ends_with_partial_step(features: Features) -> bool:
 
 
 def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Array:
-    """Assemble one array of a file from a video's outputs, by feature."""
+    """Concatenate a video's features along the last axis, and lay them out as the benchmark's `spec` requires."""
     parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
     array = np.concatenate([part[:, None] if part.ndim == 1 else part for part in parts], axis=-1)
     # Integers keep their own dtype if the recipe's dtype cannot hold them exactly.
     if all(part.dtype.kind == "f" or np.can_cast(part.dtype, spec.dtype) for part in parts):
         array = array.astype(spec.dtype)
-    if not spec.time_axis:
+    if not spec.time_axis:  # drop the axis of the only time step
         return array.reshape(parts[0].shape[1:]) if len(parts) == 1 else array[0]  # a single number stays a scalar
     if spec.full_steps and any(_ends_with_partial_step(features[feature]) for feature, _ in spec.outputs):
         array = array[:-1]
-    if spec.crops:
+    if spec.crops:  # put the spatial crops in the benchmark's order
         array = array[:, list(spec.crops)]
-    if spec.vectors:
+    if spec.vectors:  # (N, …, D) → (rows, D)
         array = array.reshape(-1, array.shape[-1])
     if spec.rows is not None:  # cut or repeat to a fixed length
         array = array[np.arange(spec.rows) % len(array)]
-    if spec.transposed:
+    if spec.transposed:  # (N, …, D) → (…, D, N)
         array = np.ascontiguousarray(np.moveaxis(array, 0, -1))
     return array
 
@@ -395,7 +409,7 @@ def _dump(suffix: str, video: str, arrays: Mapping[str, Any], file: IO[bytes]) -
         pt.dump(arrays[""], file)
     elif suffix == ".pt":
         pt.dump_all(arrays, file)
-    elif suffix == ".pth":
+    elif suffix == ".pth":  # a batch of one video, with its ID
         import torch
 
         tensors = {name: torch.from_numpy(array[None]) for name, array in arrays.items()}

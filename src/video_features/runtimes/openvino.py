@@ -78,9 +78,9 @@ class OpenVinoRuntime:
         model: nn.Module | None = None,
     ) -> None:
         self.name = f"openvino {VERSION} {placement.precision} on cpu"
-        self._own_name = self.name
+        self._own_name = self.name  # `name` changes while PyTorch runs the batches
         self._pending: _PendingConversion | None = None
-        self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]
+        self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]  # the largest batch size
         self._spec = spec
         self._precision = placement.precision
         self._cache = OpenVinoCache(spec.key, f"{VERSION} {platform.machine()} {placement.precision}")
@@ -144,44 +144,48 @@ class OpenVinoRuntime:
     def _infer(self, method: str, batch: Any) -> list[Array] | None:
         """Return a method's float32 outputs, or None if OpenVINO cannot run the model."""
         leaves = list(iter_leaves(batch))
-        requests = self._get_requests(method, batch, leaves)
-        if requests is None:
+        idle_requests = self._get_requests(method, batch, leaves)
+        if idle_requests is None:
             return None
-        request = requests.get()
+        request = idle_requests.get()  # waits while other threads use all infer requests
         try:
             with timed("network"):
                 return list(request.infer(leaves, share_inputs=True).to_tuple())
         finally:
             # Otherwise the request keeps its inputs, such as an old key-value cache, alive until its next pass.
             request._inputs_data = None
-            requests.put(request)
+            idle_requests.put(request)
 
     def _get_requests(self, method: str, batch: Any, leaves: list[Array]) -> SimpleQueue[Any] | None:
-        """Return the infer requests for a batch's shape, compiling if needed, or None if PyTorch must run the batch."""
+        """Return the infer requests for a batch's shape, compiling if needed, or None if PyTorch must run the batch.
+
+        The queue holds OpenVINO's idle `InferRequest` objects. `leaves` are the arrays in the nested `batch`. Also sets
+        `name` to the runtime that will run the batch.
+        """
         shapes: list[list[Any]] = [[str(leaf.dtype), *leaf.shape] for leaf in leaves]
         is_unusual = self._has_unusual_length(leaves)
         if is_unusual:  # all lengths other than `usual_length` share one compiled model, whose last axis is dynamic
-            shapes = [[*shape[:-1], None] for shape in shapes]
-        shape = json.dumps([method, shapes])
+            shapes = [[*shape_key[:-1], None] for shape_key in shapes]
+        shape_key = json.dumps([method, shapes])
         with self._compile_lock:
-            if self._has_failed or shape in self._unsupported_shapes:
+            if self._has_failed or shape_key in self._unsupported_shapes:
                 return None
-            if shape not in self._compiled and self._defer_conversion(shape, method, batch):
+            if shape_key not in self._compiled and self._defer_conversion(shape_key, method, batch):
                 self.name = self._get_torch_runtime().name
                 return None
             self.name = self._own_name
-            if shape not in self._compiled:
+            if shape_key not in self._compiled:
                 self._evict(method)
                 try:
-                    compiled = self._load(shape)
-                    if compiled is None:
-                        compiled = self._convert_once(shape, method, batch, leaves)
-                    self._compiled[shape] = self._create_requests(compiled)
+                    compiled = self._load(shape_key)
+                    if compiled is None:  # not in the disk cache
+                        compiled = self._convert_once(shape_key, method, batch, leaves)
+                    self._compiled[shape_key] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
-                    self._fall_back(shape, one_line_message(error), only_this_shape=is_unusual)
+                    self._fall_back(shape_key, one_line_message(error), only_this_shape=is_unusual)
                     return None
-            self._compiled.move_to_end(shape)
-            return self._compiled[shape]
+            self._compiled.move_to_end(shape_key)  # mark as most recently used
+            return self._compiled[shape_key]
 
     def _defer_conversion(self, shape: str, method: str, batch: Any) -> bool:
         """Return whether PyTorch must run this batch, because the OpenVINO model for its shape is not ready yet.
@@ -189,7 +193,7 @@ class OpenVinoRuntime:
         Also starts the next background step: compiling a finished conversion, or converting this shape. Only one shape
         is converted at a time.
         """
-        if self.start_conversion is None:
+        if self.start_conversion is None:  # no background conversion: the caller converts the model and waits
             return False
         pending = self._pending
         if pending is not None and pending.has_ended.is_set() and not pending.is_compiling:
@@ -274,25 +278,28 @@ class OpenVinoRuntime:
             return compiled
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
-        """Convert, compile, verify and cache the model for this batch."""
-        any_length = self._has_unusual_length(leaves)
-        size = "any length" if any_length else "×".join(map(str, max(leaves, key=np.size).shape))
+        """Convert, compile, verify and cache the model for this batch.
+
+        `shape` is the cache key for the method and its input shapes. `leaves` are the arrays in the nested `batch`.
+        """
+        any_length = self._has_unusual_length(leaves)  # if so, the last axis is exported as dynamic
+        size_text = "any length" if any_length else "×".join(map(str, max(leaves, key=np.size).shape))
         name = self._spec.model if method == "forward" else f"{self._spec.model} ({method})"
-        log.info("Converting %s to OpenVINO for inputs of %s (first run only)", name, size)
+        log.info("Converting %s to OpenVINO for inputs of %s (first run only)", name, size_text)
         if self._model is None:
             self._model = self._spec.build()
         from .openvino_export import export_to_openvino, prevent_unrolled_sampling, verify_export
         from .openvino_winograd import rewrite_convolutions
 
-        model, expected = export_to_openvino(
+        model, pytorch_outputs = export_to_openvino(
             self._model, method, batch, leaves, traced_length=self._spec.usual_length if any_length else None
         )
         if IS_X86:  # on ARM, OpenVINO has other kernels
             prevent_unrolled_sampling(model)
             if self._precision == "fp32":
                 rewrite_convolutions(model)
-        compiled = self._compile(model, "fp32")
-        verify_export(model, compiled, leaves, expected)
+        compiled = self._compile(model, "fp32")  # the export is always verified in fp32
+        verify_export(model, compiled, leaves, pytorch_outputs)
         self._cache.save(shape, model)
         return compiled if self._precision == "fp32" else self._compile(model, self._precision)
 

@@ -57,23 +57,27 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         if "\0" in value:
             raise SettingsError(Message("{} contains a NUL character: {}", name, short_repr(value)))
     if Path in allowed_types and str in allowed_types:
-        target: Any = Location
+        target_type: Any = Location  # a local path or a URL
     else:
-        target = next(allowed for allowed in allowed_types if allowed is not type(None))
-    if _means_none(value, target):
+        target_type = next(allowed for allowed in allowed_types if allowed is not type(None))
+    if _means_none(value, target_type):
         if type(None) in allowed_types:
             return None
         raise SettingsError(Message("{} needs a value", name))
-    if target not in _CONVERTERS:
+    if target_type not in _CONVERTERS:
         supported = "int, float, bool, str, Path, a Literal, or tuple[X, ...] of int, float or str"
-        raise SettingsError(f"{name} has the type {target}, which a setting cannot have: declare it as {supported}")
-    if target is float and str(name).endswith("_seconds"):
+        raise SettingsError(
+            f"{name} has the type {target_type}, which a setting cannot have: declare it as {supported}"
+        )
+    if target_type is float and str(name).endswith("_seconds"):
         value = _parse_time(value)
     try:
-        return _CONVERTERS[target](value)
+        return _CONVERTERS[target_type](value)
     # RuntimeError: an unknown user in `~name`, or a RecursionError from deeply nested brackets.
     except (ValueError, TypeError, LookupError, ArithmeticError, RuntimeError):
-        raise SettingsError(Message("{} must be {}, got {}", name, _DESCRIPTIONS[target], short_repr(value))) from None
+        raise SettingsError(
+            Message("{} must be {}, got {}", name, _DESCRIPTIONS[target_type], short_repr(value))
+        ) from None
 
 
 def check_not_empty(name: str | Setting, value: str) -> None:
@@ -322,8 +326,9 @@ def parse_settings(
         SettingsError: A name is unknown, or a value is invalid.
     """
     names = get_setting_names(cls)
-    hints = get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
-    # For each setting that holds several files: the part to assume for plain `weights`, without `.rgb`.
+    type_hints = get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
+    # Some settings hold several files, called parts, such as `weights.rgb` and `weights.flow`. The main part is the
+    # part that plain `weights` sets.
     main_parts = {
         field.name: field.metadata["main_part"]
         for field in dataclasses.fields(cls)  # type: ignore[arg-type]
@@ -339,7 +344,7 @@ def parse_settings(
             raise SettingsError(explain_missing_setting(name, owner) or unknown)
         field, _, part = name.partition(".")
         if field not in main_parts:
-            parsed[field] = coerce(Setting(name), value, hints[field])
+            parsed[field] = coerce(Setting(name), value, type_hints[field])
             continue
         path = coerce(Setting(name), value, Path | None)
         if path is not None:

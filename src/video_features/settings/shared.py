@@ -122,9 +122,11 @@ def keep_own_names(cls: type[Any]) -> None:
     setting would win. To prevent that, the mixin's member is declared again in the subclass.
     """
     for name, shared_classes in _declarations.items():
-        base = _find_base(cls, name)
+        shared_base = _find_base(cls, name)
+        # The family's own class or mixin that defines this name, if any.
         owner = next((other for other in cls.__mro__ if name in vars(other) and other not in shared_classes), None)
-        if base is None or owner is None or _is_listed(REDECLARABLE, base, name):
+        # Skip names that do not collide, and settings that stay shared when a family redeclares them.
+        if shared_base is None or owner is None or _is_listed(REDECLARABLE, shared_base, name):
             continue
         if owner is cls:
             # Without an annotation, `@dataclass` would inherit the shared field and hide the class's attribute.

@@ -167,10 +167,11 @@ class AccessGuard:
         """Return the application if the request is admitted, or else a response that redirects or refuses it."""
         if request["method"] == "POST" and request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
             return PlainTextResponse("requests from other sites are refused", status_code=403)
-        if self._token is None:
+        if self._token is None:  # the server listens on loopback; checking the host prevents DNS rebinding
             host = request.headers.get("host", "")
             is_local = (host.rpartition(":")[0] or host) in LOOPBACK_HOST_HEADERS
             return self._app if is_local else PlainTextResponse("unknown host", status_code=403)
+        # The first request has the token in its URL. Later requests have it in a cookie that is named after the port.
         cookie = f"video_features_token_{request['server'][1]}"  # browsers share a host's cookies among its ports
         if hmac.compare_digest(request.query_params.get("token", "").encode(), self._token.encode()):
             response = RedirectResponse("/")

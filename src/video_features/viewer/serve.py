@@ -85,6 +85,7 @@ def prepare_server(
 
 
 def _listen(host: str, port: int | None) -> socket.socket:
+    """Return a socket that listens on `port` or, by default, on the first free port from `DEFAULT_PORT`."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     ports = range(DEFAULT_PORT, DEFAULT_PORT + PORT_ATTEMPTS) if port is None else [port]
     for candidate in ports:

@@ -69,6 +69,7 @@ def read_checkpoint(path: Path) -> StateDict:
 
 
 def _read_shards(index: Path) -> StateDict:
+    """Merge the shards of a checkpoint. Raises WeightsError unless each has the tensors that the index lists."""
     state: StateDict = {}
     for shard, expected in tensors_by_shard(index).items():
         # Read each shard with default options, because `weights_key` is applied after the shards are merged.
@@ -157,14 +158,14 @@ class ModelVariants:
         """Return a fragment such as ", but of resnet50" that names the variants that `state` fits, or "" if none."""
         from .meta_init import init_on_meta
 
-        shapes = {name: tensor.to("meta") for name, tensor in state.items()}
+        meta_state = {name: tensor.to("meta") for name, tensor in state.items()}
         matches = []
-        for value, build in self.models.items():
+        for variant, build in self.models.items():
             # Some models cannot be built on the meta device.
-            with log_and_ignore(Exception, log, "Not comparing with %s", value), init_on_meta():
-                problems = _load_matching(build(), shapes, published_name, aliases, ignored)
+            with log_and_ignore(Exception, log, "Not comparing with %s", variant), init_on_meta():
+                problems = _load_matching(build(), meta_state, published_name, aliases, ignored)
                 if not problems:
-                    matches.append(value)
+                    matches.append(variant)
         if not matches:
             return ""
         names = " or ".join(matches[:MAX_SUGGESTIONS])
@@ -209,6 +210,7 @@ def load_state_dict_strict(
     def saved_name(name: str) -> str:
         return prefix + published_name(name)
 
+    # Attention masks contain infinity on purpose.
     masks = {saved_name(name) for name, buffer in model.named_buffers() if _is_mask(buffer)}
     check_finite({name: tensor for name, tensor in state.items() if name not in masks}, path)
     problems = _load_matching(model, state, saved_name, aliases)
@@ -220,6 +222,7 @@ def load_state_dict_strict(
     if backbone_problems:
         hint = "" if others is None else others.hint(state, saved_name, aliases, ignored)
         raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems))
+    # Only the classifier has failed to load. That is an error if the run needs it, by its saved name or our name.
     own_names = [name.rpartition(".")[0] for name in model.state_dict() if is_within(saved_name(name), ignored)]
     check_classifier_unused(path, [*classifier, *own_names], problems)
 

@@ -119,6 +119,7 @@ def _download_unless_absent(
     """
     if (snapshot / filename).is_file():
         return snapshot / filename
+    # huggingface_hub has recorded that the repository lacks the file.
     if (snapshot.parents[1] / ".no_exist" / snapshot.name / filename).is_file():
         return None
     # Keep our own record of missing files too. huggingface_hub writes `.no_exist` only if the 404 response names the
@@ -150,16 +151,20 @@ def _download_unless_absent(
 
 
 def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bool:
-    """Probe the Hub by requesting the metadata of a file that is already cached."""
+    """Probe the Hub by requesting the metadata of a file that is already cached.
+
+    `snapshot` is the repository's cached folder, which is named after the commit. If the caller can do without its
+    download (`is_optional`), the probe is not retried. A failure is remembered for `UNREACHABLE_SECONDS`.
+    """
     from huggingface_hub import constants, get_hf_file_metadata, hf_hub_url
 
     endpoint = constants.ENDPOINT
-    cached = next((file.name for file in snapshot.iterdir() if file.is_file()), "")
+    cached_filename = next((file.name for file in snapshot.iterdir() if file.is_file()), "")
     if constants.HF_HUB_OFFLINE or time.monotonic() < _unreachable_until.get((endpoint, is_optional), 0.0):
         return False
     try:
         check_reachable(endpoint, with_socks=True, is_optional=is_optional)
-        url = hf_hub_url(repository, cached, revision=snapshot.name)
+        url = hf_hub_url(repository, cached_filename, revision=snapshot.name)
         probe = partial(get_hf_file_metadata, url, timeout=PROBE_TIMEOUT_SECONDS)
         if is_optional:
             with_pip_certificates(probe)
@@ -197,7 +202,7 @@ def _locking_download(repository: str, filename: str) -> Iterator[None]:
             folder.mkdir(parents=True, exist_ok=True)
             stack.enter_context(file_lock(folder / f"{short_hash(filename, 16)}.lock"))
         except OSError as error:
-            if error.errno == errno.EDEADLK:
+            if error.errno == errno.EDEADLK:  # the lock's holder has stopped without releasing it
                 raise
             log.debug("Downloading without a lock: %s", error)  # a read-only cache may have the file
         for lock in folder.glob("*.soft"):  # without `flock`, the library's lock outlives a killed process

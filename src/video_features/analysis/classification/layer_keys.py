@@ -19,21 +19,24 @@ class SavedLayer(NamedTuple):
 
 
 def list_layers(output: SavedOutput) -> dict[str, SavedLayer]:
-    """Return the layers by key. If the output has several arrays, each key starts with its array: `rgb_layer8`."""
+    """Return where each of the model's saved layers lies in an output's arrays, by a key such as `layer8`.
+
+    If the output has several arrays, each key starts with its array: `rgb_layer8`.
+    """
     settings = output.metadata.provenance.settings
     shapes = output.metadata.shapes
     requested = settings.get("layers")
-    if requested != "all" and not isinstance(requested, list):
+    if requested != "all" and not isinstance(requested, list):  # the arrays have no axis for layers
         return {}
-    axis = 1 if settings.get("crops", 1) == 1 else 2  # (N, layers, …, D) or (N, crops, layers, …, D)
+    layer_axis = 1 if settings.get("crops", 1) == 1 else 2  # (N, layers, …, D) or (N, crops, layers, …, D)
     layers = {}
     for array_key, shape in shapes.items():
-        if len(shape) < axis + 2:  # a plug-in's own setting named `layers` adds no axis
+        if len(shape) < layer_axis + 2:  # a plug-in's own setting named `layers` adds no axis
             continue
-        numbers = requested if isinstance(requested, list) else range(1, shape[axis] + 1)
+        numbers = requested if isinstance(requested, list) else range(1, shape[layer_axis] + 1)
         prefix = f"{array_key}_" if len(shapes) > 1 else ""
         for position, number in enumerate(numbers):
-            layers[f"{prefix}layer{number}"] = SavedLayer(array_key, axis, position)
+            layers[f"{prefix}layer{number}"] = SavedLayer(array_key, layer_axis, position)
     return layers
 
 

@@ -101,25 +101,29 @@ class StoredVideo:
 def store_embeddings(
     feature_set: FeatureSet, key: str, blanks: Vectors, *, progress: bool, ranks: Mapping[SavedOutput, int] = {}
 ) -> tuple[Vectors, list[StoredVideo]]:
-    """Return the normalized embeddings (N, D) of all videos, and the videos, with the best to keep first.
+    """Return the normalized embeddings (N, D) of all videos, memory-mapped from a temporary file, and the videos.
 
-    Embeddings that resemble one of `blanks` (n, D) are left out. Videos with a lower value in `ranks` are preferred.
+    The videos are sorted by which to keep among duplicates, best first. Videos with a lower value in `ranks` are
+    preferred. Embeddings that resemble one of `blanks` (n, D), which embed solid colors or silence, are left out.
     """
     videos = []
-    count = 0
+    num_embeddings = 0
     with translate_write_errors(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
         for output in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
-            video = _append_video(file, output, key, blanks, first_row=count)
+            video = _append_video(file, output, key, blanks, first_row=num_embeddings)
             videos.append(video)
-            count = video.rows.stop
+            num_embeddings = video.rows.stop
         file.flush()
-        shape = count, blanks.shape[1]
-        mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
+        shape = num_embeddings, blanks.shape[1]
+        mapped = np.memmap(file, np.float32, "r", shape=shape) if num_embeddings else np.empty(shape, np.float32)
     return np.asarray(mapped), _sort_by_keep_priority(videos, ranks)
 
 
 def _append_video(file: IO[bytes], output: SavedOutput, key: str, blanks: Vectors, *, first_row: int) -> StoredVideo:
-    """Append an output's normalized, non-blank embeddings to a file that already holds `first_row` embeddings."""
+    """Append an output's normalized, non-blank embeddings to a file that already holds `first_row` embeddings.
+
+    An embedding is blank if it is zero or resembles one of `blanks` (n, D), which embed solid colors or silence.
+    """
     features = output.load()
     has_content, drifts = [], []
     for block in map(l2_normalize, output.iter_vectors(key, features)):
@@ -134,8 +138,9 @@ def _append_video(file: IO[bytes], output: SavedOutput, key: str, blanks: Vector
     is_content = np.concatenate(has_content)
     times = np.stack([starts, ends], axis=1)[is_content]
     durations = ends - starts if has_uneven_steps(output.metadata.provenance.settings) else None
+    # The neighbor search uses only the key rows: one embedding each time the distances add up to MIN_DRIFT.
     total_drift = np.concatenate(drifts).clip(0).cumsum(dtype=float)
-    _, key_rows = np.unique(total_drift // MIN_DRIFT, return_index=True)  # the first row after each MIN_DRIFT
+    _, key_rows = np.unique(total_drift // MIN_DRIFT, return_index=True)
     return StoredVideo(
         output,
         rows=slice(first_row, first_row + len(times)),
@@ -166,22 +171,27 @@ def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
     else:
         fps = settings.get("extraction_fps") or DEFAULT_FPS
         blanks = [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
-    return l2_normalize(np.concatenate([to_vectors(features, key, slice(1)) for features in blanks]))
+    first_embeddings = [to_vectors(features, key, slice(1)) for features in blanks]
+    return l2_normalize(np.concatenate(first_embeddings))
 
 
 def _rank_by_location(
     outputs: Sequence[SavedOutput], folder_ranks: Mapping[SavedOutput, int]
 ) -> dict[SavedOutput, LocationRank]:
-    """Prefer files that still exist, then preferred folders, then ordinary files over proxies and trashed files."""
+    """Rank duplicates by where their videos are. The video with the lowest rank is the best to keep.
+
+    Prefer files that still exist, then preferred folders, then ordinary files over proxies and trashed files.
+    """
     paths = {output: PurePosixPath(output.source.replace("\\", "/")) for output in outputs}
     proxies = find_proxies(list(paths.values()))
     ranks = {}
     for output, path in paths.items():
         is_missing = not is_remote(output.source) and not source_exists(output.source)
+        # Find the rules by which a folder scan would skip this path, such as the rule for recycle bins.
         # Being hidden does not make a file disposable, because a folder such as ~/.cache may hold a whole dataset.
-        rules = {find_rule(folder, is_folder=True) for folder in path.parent.parts}
-        rules.add(find_rule(path.name, is_folder=False))
-        is_disposable = path in proxies or bool(rules - {None, HIDDEN})
+        skip_rules = {find_rule(folder, is_folder=True) for folder in path.parent.parts}
+        skip_rules.add(find_rule(path.name, is_folder=False))
+        is_disposable = path in proxies or bool(skip_rules - {None, HIDDEN})
         ranks[output] = is_missing, folder_ranks.get(output, 0), is_disposable
     # A file ranks at least as high as its links. Otherwise, deleting it as a duplicate would break a kept link.
     best_link_ranks: dict[str, LocationRank] = {}  # by target
@@ -220,16 +230,16 @@ def _iter_by_length_and_quality(videos: Sequence[StoredVideo]) -> Iterator[Store
     """
     by_length = sorted(videos, key=lambda video: -video.content_length)
     candidates: list[tuple[tuple[int, int, bool, str, str], int]] = []  # a heap of quality ranks and indices
-    taken = set[int]()
+    yielded = set[int]()
     next_index = 0
     for index, longest in enumerate(by_length):
         min_length = longest.content_length - longest.length_tolerance
         while next_index < len(by_length) and by_length[next_index].content_length >= min_length:
             heapq.heappush(candidates, (_get_quality_rank(by_length[next_index]), next_index))
             next_index += 1
-        while index not in taken:
+        while index not in yielded:  # once `longest` is yielded, the next video sets the minimum length
             _, best = heapq.heappop(candidates)
-            taken.add(best)
+            yielded.add(best)
             yield by_length[best]
 
 

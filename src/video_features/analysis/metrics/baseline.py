@@ -63,19 +63,24 @@ class BaselineEstimator:
         self._replicas: dict[int, list[Replica]] = {}  # by the number of generated videos that they replicate
 
     def estimate(self, metric: Metric) -> MetricValues:
-        """Return the baseline, or raise TooFewSamplesError with the reason why there is none."""
+        """Return the real-vs-real baseline: the metric's expected value if the generated videos were real.
+
+        The metric is computed on random splits of the real videos (replicas), and extrapolated to the actual set sizes.
+        Raises TooFewSamplesError with the reason if there is no estimate.
+        """
         real, fake = self._real, self._fake
         # With one embedding per video, the samples are independent, and an unbiased distance has the expected value 0.
         if metric.is_unbiased and all(side.count_samples() == side.metadata.videos for side in (real, fake)):
             return {metric.name: 0.0}
-        keeps_ratio = metric.size_sensitivity == 0
-        num_generated = fake.metadata.videos if keeps_ratio else min(fake.metadata.videos, real.metadata.videos)
+        # Treat a larger generated set as equally large, which extrapolates better, unless the ratio of sizes matters.
+        depends_on_ratio = metric.size_sensitivity == 0
+        num_generated = fake.metadata.videos if depends_on_ratio else min(fake.metadata.videos, real.metadata.videos)
         needed = max(NUM_GROUPS, math.ceil(num_generated / MAX_SIZE_RATIO))
         if real.metadata.videos < needed:
             raise TooFewSamplesError(
                 f"the reference is too small for an estimate (videos: {real.metadata.videos:,}, needed: {needed:,})"
             )
-        if real.feature_set is None:
+        if real.feature_set is None:  # the reference is a summary file, which cannot be split again
             return self._scale_summary(metric)
         try:
             return self._extrapolate(metric, self._get_replicas(num_generated))
@@ -85,16 +90,19 @@ class BaselineEstimator:
     def _extrapolate(self, metric: Metric, replicas: Sequence[Replica]) -> MetricValues:
         """Extrapolate a metric from subsets of the reference to the actual set sizes.
 
-        The extrapolation assumes that 1 / distance is linear in the set size.
+        Each replica is a pair of disjoint subsets of the real videos. The extrapolation assumes that 1 / distance is
+        linear in the set size. If the metric declares no slope, the slope is fitted to the replicas and their halves.
         """
-        values, size = _evaluate(metric, replicas)
-        growth = self._size / size
-        sensitivity = metric.size_sensitivity  # the slope of the line, relative to a line through the origin
+        values, replica_size = _evaluate(metric, replicas)
+        growth = self._size / replica_size
+        sensitivity = metric.size_sensitivity  # the relative slope: 1 if distance ∝ 1 / size, 0 if constant
         if sensitivity is None and growth > NEGLIGIBLE_GROWTH:
-            halves, half_size = _evaluate(metric, [half for replica in replicas for half in replica.halves()])
-            if 0 < values[metric.name] < halves[metric.name]:
+            half_values, half_size = _evaluate(metric, [half for replica in replicas for half in replica.halves()])
+            if 0 < values[metric.name] < half_values[metric.name]:
                 # The slope of the line through the two measured sizes, relative to a line through the origin.
-                sensitivity = min(1, (1 - values[metric.name] / halves[metric.name]) / (1 - half_size / size))
+                sensitivity = min(
+                    1, (1 - values[metric.name] / half_values[metric.name]) / (1 - half_size / replica_size)
+                )
         if sensitivity is None:
             sensitivity = 1
         divisor = 1 + sensitivity * (growth - 1)
@@ -114,7 +122,11 @@ class BaselineEstimator:
         return {name: value * scaling for name, value in metric.score_reference().items()}
 
     def _get_replicas(self, num_generated: int) -> list[Replica]:
-        """Return random splits of the reference: as many as the limits on rereading allow, and at least one."""
+        """Return random splits of the real videos into a reference set and a stand-in for the generated set.
+
+        Each split reads the videos of its stand-in again. The first split shows how much reading that takes, and
+        further splits are drawn while the total stays within `REREAD_VIDEOS` and `REREAD_EMBEDDINGS`.
+        """
         if num_generated not in self._replicas:
             random = np.random.default_rng(0)
             first = self._draw_replica(num_generated, random)
@@ -134,15 +146,19 @@ class BaselineEstimator:
         """
         real, fake = self._real, self._fake
         groups = [real.groups[index] for index in random.permutation(NUM_GROUPS)]
-        num_kept = NUM_GROUPS * real.metadata.videos // (real.metadata.videos + num_generated)
-        scale = sum(len(group.videos) for group in groups[:num_kept]) / real.metadata.videos
-        others = [video for group in groups[num_kept:] for video in group.videos]
+        # Split the groups in the ratio of real to generated videos, so that both sets shrink by the same `scale`.
+        num_reference_groups = NUM_GROUPS * real.metadata.videos // (real.metadata.videos + num_generated)
+        scale = sum(len(group.videos) for group in groups[:num_reference_groups]) / real.metadata.videos
+        remaining_videos = [video for group in groups[num_reference_groups:] for video in group.videos]
         num_held_out = max(1, round(scale * num_generated))
-        held_out = {others[index] for index in random.permutation(len(others))[:num_held_out]}
+        held_out = {remaining_videos[index] for index in random.permutation(len(remaining_videos))[:num_held_out]}
         assert real.feature_set is not None
         subset = FeatureSet(real.feature_set.root, [video for video in real.videos if video in held_out])
+        # Sample as many embeddings per video as in the generated set.
         sample_size = round(fake.count_samples(sampled=True) * len(held_out) / fake.metadata.videos)
-        return Replica(groups[:num_kept], read_groups(subset, real.metadata.key, sample_size, (), progress=False))
+        return Replica(
+            groups[:num_reference_groups], read_groups(subset, real.metadata.key, sample_size, (), progress=False)
+        )
 
 
 def _evaluate(metric: Metric, replicas: Sequence[Replica]) -> tuple[MetricValues, float]:

@@ -60,13 +60,13 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
     Raises SettingsError if the saved embeddings are not the input of such a head.
     """
     provenance = context.provenance
-    if provenance.settings.get("logits"):
+    if provenance.settings.get("logits"):  # the saved features are logits already
         return lambda logits: logits
     unsupported = SettingsError(
         "inception_score needs the input of a classifier head, which resnet, timm, r21d, s3d and i3d save by "
         f"default; these features are from {provenance.model_label}"
     )
-    if provenance.settings.get("normalize"):
+    if provenance.settings.get("normalize"):  # the head needs unnormalized embeddings
         raise unsupported
     settings = restore_model_settings(provenance)
     try:
@@ -79,6 +79,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
         from ...extraction.predictions.heads import WithHead
     (stream,) = (stream for stream in extractor.streams if stream.key == context.key)
     model = extractor.vf_get_host(stream).build_model()
+    # A zero-shot head, which is built from text `prompts`, does not count as a classifier.
     if not isinstance(model, WithHead) or model.head is None or stream.prompts is not None:
         raise unsupported
     head = model.head.eval().double().requires_grad_(False)

@@ -45,16 +45,19 @@ IGNORED_SETTINGS = {
 def match_standard(provenance: Provenance) -> Standard | None:
     """Return the published metric that uses this kind of embedding, with any deviations from its settings, or None."""
     feature = provenance.feature
-    is_other_encoder = feature == "hf_audio" and "clap" not in provenance.model_name.lower()
-    if feature not in STANDARDS or is_other_encoder or provenance.settings.get("streams") == "flow":
+    is_audio_without_clap = feature == "hf_audio" and "clap" not in provenance.model_name.lower()
+    if feature not in STANDARDS or is_audio_without_clap or provenance.settings.get("streams") == "flow":
         return None
     standard = STANDARDS[feature]
     family = registry.find_family(import_module(f"video_features.models.{feature}"), feature)
-    values = {name.removeprefix(f"{feature}."): value for name, value in find_recipe(standard.recipe).settings.items()}
-    settings = parse_settings(family.Settings, values, owner=feature)
+    recipe_values = {
+        name.removeprefix(f"{feature}."): value for name, value in find_recipe(standard.recipe).settings.items()
+    }
+    settings = parse_settings(family.Settings, recipe_values, owner=feature)
     deviations = list(_setting_deviations(provenance.settings, settings))
     if not _has_published_weights(provenance, family, settings):
         deviations.append("the weights are not known to be the published ones")
+    # Fill in the placeholders for settings in both texts.
     name, description = (text.format_map(vars(settings)) for text in (standard.name, standard.description))
     return replace(standard, name=name, description=description, deviations=tuple(deviations))
 
@@ -91,4 +94,5 @@ def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -
     published = family.published_weights(model)
     if published.sha256:
         return any(weights.sha256.startswith(published.sha256) for weights in recorded)
+    # I3D's TorchScript file is another conversion of the same published weights.
     return any(weights.source == published.source or weights.sha256 == i3d.TORCHSCRIPT_SHA256 for weights in recorded)

@@ -77,14 +77,14 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
     """Read one text per line, or JSON Lines or CSV with one of the `FILE_KEYS` in each row."""
     name = fspath(file)
     queries = []
-    for number, row in _iter_rows(name):
-        arguments = [(FILE_KEYS[key], value) for key, value in row.items() if key in FILE_KEYS and value]
+    for line_number, row in _iter_rows(name):
+        kinds_and_values = [(FILE_KEYS[key], value) for key, value in row.items() if key in FILE_KEYS and value]
         try:
-            if len(arguments) != 1:
+            if len(kinds_and_values) != 1:
                 raise SettingsError('expected one of query, image, like and said, as in {"query": "a dog"}')
-            queries.append(_parse_query(*arguments[0], number))
+            queries.append(_parse_query(*kinds_and_values[0], line_number))
         except SettingsError as error:
-            raise SettingsError(Message("{}, line {}: {}", name, number, error)) from None
+            raise SettingsError(Message("{}, line {}: {}", name, line_number, error)) from None
     if not queries:
         raise SettingsError(f"{name}: no queries; write one per line")
     return queries
@@ -136,7 +136,7 @@ def _parse_query(name: str, value: object, number: int) -> Query:
         )
     if name == "said":
         return SpokenQuery(value)
-    option = _get_option_for_file(value)
+    option = _get_option_for_file(value)  # such as "image" for a text that ends in .jpg
     # `Path.is_file` would raise an error for a text that is too long to be a file name.
     if option and os.path.isfile(value):  # noqa: PTH113
         raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
@@ -171,10 +171,11 @@ def _parse_moment(value: object) -> MomentQuery:
         raise SettingsError(f"like must be a text such as 'a.mp4@12-15', a Video or a hit, got {short_repr(value)}")
     text = fspath(value)
     match = re.fullmatch(r"(.+)@([\d.:,hms -]+)", text, re.DOTALL)
-    if match is None or os.path.lexists(text):
+    if match is None or os.path.lexists(text):  # no time is given, or the @ is part of a file's name
         return MomentQuery(display_location(text), Video(text))
     path, times = match.groups()
-    start, end = map(try_parse_time, parse_time_pair(times) or (times, times))
+    time_texts = parse_time_pair(times) or (times, times)  # a single time is both the start and the end
+    start, end = map(try_parse_time, time_texts)
     if start is None or end is None:
         raise SettingsError(f"{text}: expected a time or a range after @, such as @12, @12-15 or @1:02-1:05")
     end_seconds = float(start) + INSTANT_SECONDS if end == start else float(end)

@@ -58,6 +58,7 @@ class TableBuilder:
         feature: str | None,
         pairs_file: str | None,
     ) -> None:
+        """Decide the table's rows and columns. The columns of the user's `segments` table come first."""
         if not run.find_labels(feature):
             choices = name_choices("feature", run.by_label)
             raise SettingsError(f"{run.name} has no feature {feature!r}", hints=[Hint("use {}", choices)])
@@ -67,18 +68,24 @@ class TableBuilder:
         pairs_file = pairs_file or find_pairs_file(run.index.root)
         self._groups = list(self._choose_groups(texts, feature, pairs_file))
         self._groups += find_number_columns(run, [name for group in self._groups for name in group.types])
-        computed = {name: kind for group in self._groups for name, kind in group.types.items()}
-        self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
-        self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed}
+        computed_types = {name: kind for group in self._groups for name, kind in group.types.items()}
+        # Rename the user's columns whose names collide with a computed column.
+        self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed_types))
+        # The type of each column by name, or None for the user's columns.
+        self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed_types}
 
     def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
-        """Return the label of the feature that gives one row per time step, or None for rows per video or segment."""
+        """Return the label of the feature that gives one row per time step, or None for rows per video or segment.
+
+        A label names one kind of saved features in the output folder. `per` says what a row of the table stands for.
+        """
         run = self._run
         if per == "shot":
             if SHOTS not in run.by_label:
                 raise SettingsError(f"{run.name} has no shots; {run.suggest_extraction(SHOTS)}")
             label = SHOTS
         elif per == "step":
+            # Unless the user has chosen a feature, prefer the time steps of the quality measures.
             labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
             if labels != [SHOTS]:  # shots serve as time steps only if nothing else is selected
                 labels = [label for label in labels if label != SHOTS]
@@ -91,7 +98,11 @@ class TableBuilder:
     def _choose_groups(
         self, texts: Sequence[str], feature: str | None, pairs_file: str | None
     ) -> Iterator[ColumnGroup]:
-        """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature."""
+        """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature.
+
+        A label names one kind of saved features. The feature that defines the rows (`_rows_label`) gets no warning
+        here, because videos without that feature have no rows.
+        """
         run = self._run
         yield SourceColumns()
         if QUALITY in run.by_label:
@@ -107,6 +118,7 @@ class TableBuilder:
         if pairs_file is not None:
             yield DuplicateColumns(run.index, pairs_file)
         if texts:
+            # `feature` selects the model for the texts only if that feature has embeddings to compare them with.
             has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
             similarity = SimilarityColumns(run, texts, feature if has_embeddings else None)
             run.warn_if_incomplete(similarity.label, "their similarity is empty")
@@ -115,13 +127,13 @@ class TableBuilder:
     def explain_optional_columns(self) -> dict[str, str]:
         """Return hints by column name, for when `where` uses a column that this table does not have."""
         run = self._run
-        duplicates = f"video-features duplicates {shell_quote(run.name)} --threshold COSINE"
+        duplicates_command = f"video-features duplicates {shell_quote(run.name)} --threshold COSINE"
         has_predictions = any(isinstance(group, PredictionColumns) for group in self._groups)
-        predictions = "prefix it with the feature" if has_predictions else "it needs `extract --show-pred`"
+        prediction_hint = "prefix it with the feature" if has_predictions else "it needs `extract --show-pred`"
         return {
             **dict.fromkeys(MEASURE_UNITS, run.suggest_extraction(QUALITY)),
-            **dict.fromkeys(("duplicate_group", "is_duplicate"), f"first run `{duplicates}`"),
-            **dict.fromkeys(("prediction", "probability"), predictions),
+            **dict.fromkeys(("duplicate_group", "is_duplicate"), f"first run `{duplicates_command}`"),
+            **dict.fromkeys(("prediction", "probability"), prediction_hint),
             "transcript": run.suggest_extraction(SPEECH),
             "similarity": Message("it needs {text}"),
             "similarity_2": Message("it needs a second {text}"),
@@ -129,6 +141,7 @@ class TableBuilder:
         }
 
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
+        """Yield one row per given segment, per video, or per time step of the feature `_rows_label`."""
         self._run.warn_about_unfinished()
         self._run.index.warn_about_missing()
         self._run.index.warn_about_changed()
@@ -151,7 +164,7 @@ class TableBuilder:
     def _iter_step_rows(self, video: LoadedVideo, label: str) -> Iterator[SegmentRow]:
         """Yield a row for each time step of the feature `label`, which may be `shots`."""
         features = video.get(label)
-        if features is None:
+        if features is None:  # this feature was not extracted for this video
             return
         are_shots = label == SHOTS
         steps_of = None if are_shots else features

@@ -101,18 +101,18 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
     """
     if feature is not None:
         feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
-    seen: set[Path] = set()
+    verified_paths: set[Path] = set()
     is_damaged = False
-    for name, model, spec in _iter_published_weights(feature, model_name):
+    for feature_name, model, spec in _iter_published_weights(feature, model_name):
         path = find_local_weights(spec)
-        if path is None or path in seen:
+        if path is None or path in verified_paths:
             continue
-        seen.add(path)
-        if not _verify_and_report(name, model, spec, path):
+        verified_paths.add(path)
+        if not _verify_and_report(feature_name, model, spec, path):
             is_damaged = True
-    if not seen:
+    if not verified_paths:
         click.echo(_explain_no_local_weights(feature, model_name), err=True)
-    sys.exit(EXIT_FAILED if is_damaged or (feature and not seen) else EXIT_OK)
+    sys.exit(EXIT_FAILED if is_damaged or (feature and not verified_paths) else EXIT_OK)
 
 
 def _verify_and_report(feature: str, model: str, spec: Weights, path: Path) -> bool:

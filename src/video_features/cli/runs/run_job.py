@@ -56,7 +56,7 @@ def run_and_report(
     summary = RunCounter(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
     printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
-    extracted: dict[str, Outcome] = {}
+    extracted: dict[str, Outcome] = {}  # one example per extractor, for converting its model to OpenVINO
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
@@ -149,11 +149,11 @@ def report_dry_run(request: Request) -> int:
     failures: set[tuple[str, str]] = set()  # a failure of the feature itself repeats for every video; print it once
     suggester = FileSuggester()
     dry_run = DryRun(request)
-    changes: Counter[str] = Counter()
+    changes: Counter[str] = Counter()  # the number of videos by kind of change
     for plan in dry_run.iter_plans():
         _print_plan(plan, request, with_actions=dry_run.has_outputs)
         changes[plan.change] += 1
-        for name, reason in plan.reasons.items():
+        for name, reason in plan.reasons.items():  # the extractors that would fail
             if (name, reason) not in failures:
                 failures.add((name, reason))
                 _print_problem("would fail", name, suggester.annotate(reason, plan.location))
@@ -242,7 +242,7 @@ def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
         outputs.append(f"{title} {shape}")
     shapes = ", ".join(outputs)
     previews = (path for path in outcome.files if str(path).endswith(".mp4"))
-    files = [*outcome.files[:1], *previews]
+    files = [*outcome.files[:1], *previews]  # show only the first output file, and any preview videos
     where = f" → {' and '.join(map(display_location, files))}" if files else ""
     remark = render(outcome.reason)
     if outcome.status == "done" and not outcome.reason:

@@ -85,9 +85,10 @@ class PositionTracker(TorchDispatchMode):
     """Labels the tensors of one forward pass on a batch of one input. The model may be on the meta device."""
 
     def __init__(self, model: nn.Module, batch: Any) -> None:
+        """Give each position of the input `batch` an integer label, and mark the model's class tokens."""
         super().__init__()  # type: ignore[no-untyped-call]
         self._storages: WeakKeyDictionary[Any, _StorageLabels] = WeakKeyDictionary()
-        self._grids: list[_Grid] = []
+        self._grids: list[_Grid] = []  # consecutive ranges of labels, for the inputs and then for layers' outputs
         self._num_operators = 0
         self._latest_width = 0  # the channels of the latest convolution or matrix product
         self._is_paused = False
@@ -97,7 +98,7 @@ class PositionTracker(TorchDispatchMode):
                 self._set_labels(tensor, self._add_grid((1, *tensor.shape[2:])).make_labels().unsqueeze(1))
             else:
                 self._set_labels(tensor, self._add_grid(tensor.shape).make_labels())
-        self._first_layer_label = self._grids[-1].stop
+        self._first_layer_label = self._grids[-1].stop  # all lower labels belong to the inputs
         for name, parameter in model.named_parameters():
             if CLASS_TOKEN_NAME.search(name):
                 self._set_labels(parameter, _fill((), CLASS_TOKEN))
@@ -129,7 +130,10 @@ class PositionTracker(TorchDispatchMode):
         return labels.as_strided(tensor.shape, tensor.stride(), tensor.storage_offset())
 
     def find_layout(self, tensor: Tensor, batch_axis: int = 0) -> TokenLayout:
-        """Return the `TokenLayout` of a tensor from this pass: its channel axis, patch grid and class tokens."""
+        """Return the `TokenLayout` of a tensor from this pass: its channel axis, patch grid and class tokens.
+
+        Each value has an integer label for its position. All channels of a token share a label.
+        """
         with self.paused():
             labels = self.get_labels(tensor).numpy()
         # The batch has one input, so a longer batch axis means that frames or views were folded into that axis.
@@ -137,7 +141,8 @@ class PositionTracker(TorchDispatchMode):
         axes = [axis for axis in range(labels.ndim) if axis != batch_axis or fold > 1]
         found_axis = self._find_channel_axis(labels, batch_axis)
         channel_axis = axes[-1] if found_axis is None else found_axis
-        unchanged = TokenLayout(
+        # The layout that keeps the tensor's own axes and order.
+        plain_layout = TokenLayout(
             grid=[labels.shape[axis] for axis in axes if axis != channel_axis],
             width=labels.shape[channel_axis],
             batch_axis=batch_axis,
@@ -145,9 +150,9 @@ class PositionTracker(TorchDispatchMode):
             channel_axis=channel_axis,
         )
         if found_axis is None:
-            return replace(unchanged, unknown="channels")
-        tokens = labels.min(channel_axis).ravel()
-        return unchanged if len(tokens) == 1 else self._arrange_tokens(tokens, unchanged)
+            return replace(plain_layout, unknown="channels")
+        token_labels = labels.min(channel_axis).ravel()
+        return plain_layout if len(token_labels) == 1 else self._arrange_tokens(token_labels, plain_layout)
 
     def _find_channel_axis(self, labels: Array, batch_axis: int) -> int | None:
         """Return the axis along which the labels stay the same, or None if there is no single such axis."""
@@ -168,20 +173,21 @@ class PositionTracker(TorchDispatchMode):
         Unless each grid cell has exactly one token, the layout marks the positions as unknown.
 
         Args:
-            tokens: The label of each token, (n,).
+            tokens: The label of each token, (n,): its position in the patch grid, CLASS_TOKEN or NOWHERE.
             unchanged: The layout that keeps the tensor's own axes and order.
         """
         class_tokens = np.flatnonzero(tokens == CLASS_TOKEN).tolist()
-        other_tokens = np.flatnonzero(tokens == NOWHERE).tolist()
+        other_tokens = np.flatnonzero(tokens == NOWHERE).tolist()  # such as register tokens
         num_extra_tokens = len(class_tokens) + len(other_tokens)
         num_patches = len(tokens) - num_extra_tokens
         order = np.argsort(tokens)[:num_patches]  # patches have the lowest labels
         positions = np.unique(tokens[order])
-        sizes = [len(np.unique(values)) for values in self._to_coordinates(positions)]
-        fills_grid_once = bool(sizes) and num_patches == len(positions) == math.prod(sizes)
+        axis_sizes = [len(np.unique(values)) for values in self._to_coordinates(positions)]
+        fills_grid_once = bool(axis_sizes) and num_patches == len(positions) == math.prod(axis_sizes)
         if not fills_grid_once:
             return replace(unchanged, class_tokens=class_tokens, unknown="positions")
-        grid = _drop_pooled_axes(sizes, self._find_grid(positions[0]).shape)
+        grid = _drop_pooled_axes(axis_sizes, self._find_grid(positions[0]).shape)
+        # In the usual order, the extra tokens come first, and the patches follow row by row.
         is_in_order = np.array_equal(order, np.arange(num_extra_tokens, len(tokens)))
         if num_extra_tokens == 0 and is_in_order and count_long_axes(unchanged.grid) >= count_long_axes(grid):
             return unchanged  # the tensor is already arranged as a grid
@@ -228,11 +234,13 @@ class PositionTracker(TorchDispatchMode):
         """Called when a function of PyTorch has returned to the model's code."""
 
     def _intercept(self, name: str, arguments: Sequence[Tensor], call: Callable[[], Any]) -> Any:
-        """Run a PyTorch function. Attention, recurrent layers and the STFT are labeled as a whole.
+        """Run a PyTorch function through `call`, and return its result.
 
-        These functions decompose into different operators on each device, so their parts are not followed.
+        Every value has an integer label for its position, which is normally tracked per ATen operator. Attention,
+        recurrent layers and the STFT decompose into different operators on each device, so their outputs are labeled
+        here instead.
         """
-        if self._is_paused:
+        if self._is_paused:  # tracking is off
             return call()
         if name == "scaled_dot_product_attention" or name in RECURRENT_FUNCTIONS:
             with self.paused():
@@ -244,6 +252,7 @@ class PositionTracker(TorchDispatchMode):
             if name == "stft":  # like a convolution, it returns (N, frequencies, frames)
                 spectrum = result if result.is_complex() else torch.view_as_complex(result)
                 spectrum = spectrum.view(-1, *spectrum.shape[-2:])
+                # Give each frame a new label, which all of its frequencies share.
                 self._set_labels(spectrum, self._number_grid(spectrum[:, 0].shape).unsqueeze(1))
             self.on_function(name, arguments, result)
         return result
@@ -267,16 +276,20 @@ class PositionTracker(TorchDispatchMode):
         return result
 
     def _follow(self, operator: Any, args: Any, outputs: Sequence[Tensor]) -> None:
-        """Label the outputs of an ATen operator, if it has computed new values from tracked tensors."""
+        """Label the outputs of an ATen operator, if it has computed new values from tracked tensors.
+
+        A label is an integer that identifies the position, such as a patch, that a tensor's value belongs to. Views
+        share the labels of their storage, so they need no work.
+        """
         operands = list(filter(self.is_tracked, list_tensors(args)))
         name = operator.overloadpacket.__name__.rstrip("_")
         is_view = operator.is_view or name == "_unsafe_view" or torch.Tag.inplace_view in operator.tags
-        takes_no_values = name.startswith("new_") or name.endswith("_like")
+        takes_no_values = name.startswith("new_") or name.endswith("_like")  # such as new_zeros and ones_like
         if not operands or is_view or takes_no_values:
             return
         self._num_operators += 1
         for output in outputs:
-            if output.layout != torch.strided:
+            if output.layout != torch.strided:  # sparse tensors are not tracked
                 continue
             try:
                 self._set_labels(output, self._compute_labels(name, operator, args, operands, output))
@@ -286,21 +299,29 @@ class PositionTracker(TorchDispatchMode):
             self.on_write(output, operands)
 
     def _compute_labels(self, name: str, operator: Any, args: Any, operands: list[Tensor], output: Tensor) -> Any:
-        """Return the labels of an operator's output, in a shape that broadcasts to it."""
-        if GRID_OPERATORS.search(name):
+        """Return the labels of an operator's output, in a shape that broadcasts to it.
+
+        A label is an integer that identifies the position, such as a patch, that a tensor's value belongs to. Values
+        that are combined keep their lowest label (`amin`). An unknown operator gives the label LOST. `operands` are the
+        tensors in `args` that have labels.
+        """
+        if GRID_OPERATORS.search(name):  # convolution, pooling or upsampling: (N, C, *space)
             self._latest_width = output.shape[1]
-            return self._label_grid(self.get_labels(args[0]).amin(1), (len(output), *output.shape[2:])).unsqueeze(1)
+            input_labels = self.get_labels(args[0]).amin(1)  # without the channel axis
+            return self._label_grid(input_labels, (len(output), *output.shape[2:])).unsqueeze(1)
         if name in MATRIX_PRODUCTS or name == "linear":  # MPS does not decompose `linear`
             self._latest_width = output.shape[-1]
             left, right = (args[0], args[1].t()) if name == "linear" else args[-2:]
             return self._label_matrix_product(left, right)
-        if name in REDUCTIONS and len(args) > 1:
+        if name in REDUCTIONS and len(args) > 1:  # args[1] has the reduced axes
             return self.get_labels(args[0]).amin(dim=args[1]).reshape(output.shape)
         if name.startswith("_fft"):
             return self.get_labels(args[0]).amin(dim=args[1], keepdim=True)
         if name in COPYING_OPERATORS or name in MOVING_OPERATORS:
             return self._move_labels(name, operator, args)
+        # Pointwise operators, normalization, softmax and the like leave each value at its position.
         if torch.Tag.pointwise in operator.tags or KEEPING_OPERATORS.search(name):
+            # Prefer the operands that are not broadcast.
             same_shape = [tensor for tensor in operands if tensor.shape == output.shape and not _is_expanded(tensor)]
             if same_shape or torch.Tag.pointwise in operator.tags or name in ("clone", "_to_copy"):
                 return self._merge_labels(same_shape or operands)
@@ -317,10 +338,14 @@ class PositionTracker(TorchDispatchMode):
         return torch.minimum(rows, columns)
 
     def _move_labels(self, name: str, operator: Any, args: Any) -> Any:
-        """For an operator that only copies or moves values, apply the same operator to their labels."""
+        """For an operator that only copies or moves values, apply the same operator to their labels.
+
+        A label is an integer that identifies the position, such as a patch, that a tensor's value belongs to. Padding
+        gets the label NOWHERE, and values that cannot be traced get LOST.
+        """
         if name in ("cat", "stack"):
             return operator([self.get_labels(tensor) for tensor in args[0]], *args[1:])
-        if name == "copy":
+        if name == "copy":  # copy_(destination, source)
             return self.get_labels(args[1])
         if name == "constant_pad_nd":
             return operator(self.get_labels(args[0]), args[1], NOWHERE)
@@ -329,20 +354,25 @@ class PositionTracker(TorchDispatchMode):
             return operator(self.get_labels(args[0]).double() - NOWHERE, *args[1:]) + NOWHERE
         if any(map(self.is_tracked, list_tensors(args[1:]))):  # the indices depend on the input
             return _fill((), LOST)
+        # Labels are on the CPU, so index tensors must be moved there too.
         return operator(self.get_labels(args[0]), *tree_map_only(Tensor, Tensor.cpu, args[1:]))
 
     def _label_grid(self, before: Tensor, shape: Sequence[int]) -> Tensor:
-        """Return the position labels for the output of a convolution or similar layer, whose input had `before`.
+        """Return the position labels for the output of a convolution or similar layer.
+
+        A label is an integer that identifies the position, such as a patch, that a tensor's value belongs to. `before`
+        has the input's labels, and `shape` is the output's shape. Both are (N, *space), without channels.
 
         If the layer keeps the shape of an earlier layer's output, it keeps the labels too. Otherwise the output gets a
         new grid of labels. Positions are lost if the batch holds local windows of a frame, or several sequences.
         """
-        follows_another_layer = before.min() >= self._first_layer_label
+        follows_another_layer = before.min() >= self._first_layer_label  # lower labels are the model's input
         if follows_another_layer:
-            num_patches = int((before < CLASS_TOKEN).sum())
+            num_patches = int((before < CLASS_TOKEN).sum())  # labels from CLASS_TOKEN up are not positions
             if before.shape == shape and num_patches and len(self._list_positions(before)) == num_patches:
-                return before
-            corners = self._to_coordinates(self._list_positions(before.reshape(len(before), -1).amin(1)))
+                return before  # same shape, and each patch still has its own label
+            first_labels = before.reshape(len(before), -1).amin(1)  # one per batch entry
+            corners = self._to_coordinates(self._list_positions(first_labels))  # one array per axis: …, rows, columns
             # If the batch entries start at different rows or columns, they are local windows and not whole frames.
             if len(corners) > 2 and (np.ptp(corners[-2]) or np.ptp(corners[-1])):
                 return _fill(shape, LOST)
@@ -358,6 +388,7 @@ class PositionTracker(TorchDispatchMode):
     def _merge_labels(self, operands: Sequence[Tensor]) -> Tensor:
         """Choose the labels for an elementwise result: use the operand with the most distinct positions.
 
+        A label is an integer that identifies the position, such as a patch, that a tensor's value belongs to.
         In a tie, the oldest operand is used, because in a residual connection it is the main path.
         """
         by_age = sorted(operands, key=lambda tensor: self._storages[tensor.untyped_storage()].age)
@@ -365,12 +396,12 @@ class PositionTracker(TorchDispatchMode):
         oldest = candidates[0]
         if all(torch.equal(oldest, other) for other in candidates[1:]):
             return oldest
-        counts = [len(self._list_positions(labels)) for labels in candidates]
+        position_counts = [len(self._list_positions(labels)) for labels in candidates]
         # Each operand is a single token. Keep the highest label, so that a class token stays a class token, and a
         # recurrent state takes the position of its latest input.
-        if max(counts) <= 1:
+        if max(position_counts) <= 1:
             return max(candidates, key=lambda labels: int(labels.min()))
-        return candidates[counts.index(max(counts))]
+        return candidates[position_counts.index(max(position_counts))]
 
 
 def count_long_axes(shape: Sequence[int]) -> int:

@@ -37,7 +37,11 @@ class BatchCheck:
         self._has_mismatch = False
 
     def run(self, runner: ModelRunner, agree: Comparison, inputs: Sequence[Any], size: int) -> Outputs:
-        """Return the outputs for the inputs. `size` is the full batch size, for runtimes that pad."""
+        """Return the model's (features, logits), checking that batching does not change the features.
+
+        A batch is compared with its inputs run one by one if it is at least twice as large as the last compared batch.
+        After a mismatch, every input runs alone. `size` is the full batch size, for runtimes that pad.
+        """
         if self._has_mismatch:
             return run_one_by_one(runner, inputs)
         is_size_checked = len(inputs) < 2 * self._compared_size
@@ -68,6 +72,7 @@ def _run_and_compare(runner: ModelRunner, agree: Comparison, inputs: Sequence[An
     if len(features) != len(inputs):
         return None
     indices = list(range(len(inputs)))
+    # A runtime that pads makes each single input cost a full batch, so compare only a few inputs.
     if runner.runtime.pads and len(inputs) > MAX_PADDED_INPUTS:
         indices = np.linspace(0, len(inputs) - 1, MAX_PADDED_INPUTS, dtype=int).tolist()
     # Passing `size` lets the runtime pad each input to the usual batch size, so the model is not converted again.

@@ -86,13 +86,16 @@ class AudioPairing(VisualSampler):
     def _append_audio(self, samples: MonoSamples) -> None:
         """Append audio to the buffer, and drop the audio that is no longer needed or exceeds the buffer's limit.
 
+        Positions are indices of audio samples. The buffer spans `_start` to `_end`. Frames have received audio or
+        silence up to `_consumed`, and audio before `_dropped` was discarded unused.
+
         Raises MediaError if audible samples arrive after their frames were already given silence.
         """
         late_samples = samples[: max(0, self._consumed - self._end)]
         if len(late_samples) and np.abs(late_samples).max() > SILENCE_THRESHOLD:
             raise _interleaving_error()
         old_start = self._start or 0
-        self._buffer = np.concatenate([self._buffer, samples])
+        self._buffer = np.concatenate([self._buffer, samples])  # this advances `_end`
         oldest_allowed = self._end - MAX_AUDIO_BUFFER_SECONDS * self.resampler.rate
         if oldest_allowed > max(old_start, self._consumed):
             self._dropped = oldest_allowed

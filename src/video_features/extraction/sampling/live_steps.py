@@ -81,7 +81,10 @@ class LiveStepSampler(VisualSampler):
             yield from self._take_step(self._choose_frames())
 
     def _hold(self, frame: Frame) -> None:
-        """Keep a frame for later steps, and note whether a frame model samples it. Enforces the memory limit."""
+        """Keep a frame of a live source for later time steps. Raises MediaError if that exceeds the memory limit.
+
+        For a model that takes single frames, also append the indices of newly sampled frames to `_sampled`.
+        """
         index = self._timeline.count
         self._timeline.append(frame)
         self._held.append(frame)
@@ -89,9 +92,9 @@ class LiveStepSampler(VisualSampler):
         if len(self._held) * rgb_bytes > get_memory_budget().limit:
             cause = Message("the frames of one step and window of a live source exceed the {memory_limit}")
             raise MediaError(cause, hints=[Hint("raise it, or shorten {every} and {window}")])
-        if isinstance(self._layout, ClipLayout):
+        if isinstance(self._layout, ClipLayout):  # the model takes clips
             return
-        if self._layout.has_rate:
+        if self._layout.has_rate:  # sample at a frame rate; otherwise take every n-th frame
             self._sampled = np.append(self._sampled, locate_sampled_frames(self._timeline, self._layout.push(frame)))
         elif index % (self.choices.frame_step or 1) == 0:
             self._sampled = np.append(self._sampled, index)

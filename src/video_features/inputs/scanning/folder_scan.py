@@ -160,7 +160,8 @@ def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Pat
                 return None
             else:
                 kinds[path] = _classify_by_suffix(path)
-    skipped.note_names(folder, names)
+    skipped.note_names(folder, names)  # detects unfinished downloads
+    # A split archive counts once, by its first part.
     files = {path: kinds[path] for path in without_later_parts(list(kinds))}
     return Listing(folder, files, skipped, partial(_find_frame_folders, folder, subfolders, output_path))
 
@@ -181,7 +182,7 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     """Return the inputs at any depth below a folder. Raises SettingsError if there are none."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path)
     files: dict[Path, FileKind] = {}
-    for path in sorted(without_later_parts(walk.files)):
+    for path in sorted(without_later_parts(walk.files)):  # a split archive counts once, by its first part
         files[path] = "other" if is_output(path) else classify_path(path)
     inputs = list(select_inputs(Listing(root, files, walk.skipped), FOLDER_TREE))
     if not inputs and "archive" in files.values():
@@ -295,15 +296,16 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
     outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
     with log_and_ignore(OSError, log, "Cannot search %s", root):  # another user's subfolder may be unreadable
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
-            name = path.relative_to(root)
+            relative_path = path.relative_to(root)
             if path.suffix.lower() in suffixes:
                 hint = Hint("{recursive} includes them", recursive=True)
             elif may_hold_videos(path) and not is_plain_table(str(path)):
-                hint = Hint("give {} as an input too", folder / name.parent)
+                hint = Hint("give {} as an input too", folder / relative_path.parent)
             else:
                 continue
-            if path.is_file() and not find_path_rule(name) and not is_output(path):
-                log.warning(to_message(f"{folder}: skipped subfolders, with {name}", hints=[hint]))
+            # Do not warn about a file that a scan would skip anyway, such as a hidden file or one of our outputs.
+            if path.is_file() and not find_path_rule(relative_path) and not is_output(path):
+                log.warning(to_message(f"{folder}: skipped subfolders, with {relative_path}", hints=[hint]))
                 return
 
 
@@ -315,7 +317,7 @@ def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location 
         files = list(filter(has_frames, matches))
     if not files:
         raise SettingsError(f"{folder}: all matching files are outputs of previous runs")
-    if not isinstance(output_path, Path):
+    if not isinstance(output_path, Path):  # there is no local output folder
         return files
     outputs = absolute_path(output_path)
     if absolute_path(folder).is_relative_to(outputs):  # the user asked for files in output_path

@@ -34,9 +34,10 @@ def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | Non
     try:
         import pyarrow.parquet as pq
 
-        archive = open_archive(location)
+        archive = open_archive(location)  # presents the embedded files as the members of an archive
         with translate_damage():
             table = pq.ParquetFile(archive.file.open(), pre_buffer=False)
+            # The first media column decides whether the file holds videos, audio or images.
             main_kind = next(iter(find_media_columns(table).values()), None)
             if main_kind not in MEDIA_KINDS or _lists_other_videos(table, file, has_root):
                 return None
@@ -52,8 +53,10 @@ def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
         return False
     cells = _sample_path_cells(table)
     paths = [cell for cell in cells if not display_location(cell).lower().endswith(AUDIO_SUFFIXES)]
+    # With a `video_root` (`has_root`), the paths are assumed to exist under that root.
     if any(has_root or is_remote(path) or path_exists(path) for path in paths):
         return True
+    # The listed videos were not found, so the embedded audio is read instead.
     if paths and has_media_suffix(paths[0]) and "video" not in find_media_columns(table).values():
         hint = Hint("give the folder of the videos with {video_root}")
         cause = Message("{}: reading its audio, since there is no {}", display_location(file), paths[0], hints=[hint])
@@ -74,13 +77,16 @@ def _sample_path_cells(table: Any) -> list[str]:
 def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> Iterator[TableRow]:
     """Yield each row with a path in place of its embedded files. `archive` and `table` read the same Parquet file."""
     file_columns = list_file_columns(table.schema_arrow)
+    # Pass on all columns except the embedded files and their paths.
     columns = [name for name in table.schema_arrow.names if name not in file_columns and column_role(name) != "file"]
     batches = table.iter_batches(columns=columns, use_threads=False) if columns else ()
-    rows = chain.from_iterable(batch.to_pylist() for batch in batches)
+    other_cells = chain.from_iterable(batch.to_pylist() for batch in batches)
     with translate_damage():
         for number, member in enumerate(islice(archive.iter_members(), table.metadata.num_rows), 1):
+            # A member has a `target` if its row holds a path instead of bytes. `video_root` applies to that path.
             path = member.target if has_root and member.target else get_member_location(location, member)
-            yield TableRow(f"row {number}", {"path": path, **next(rows, {})})
+            yield TableRow(f"row {number}", {"path": path, **next(other_cells, {})})
+    # Optional members are the files in media columns other than the main column.
     skipped_members = [member for member in archive.list_members() if member.is_optional]
     if skipped_members:
         warn_skipped_columns(location, skipped_members)

@@ -217,17 +217,17 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         rate, layout = decoded.sample_rate, decoded.layout.name
         if self._custom_layout is not None and decoded.layout.nb_channels == self.channels:
             layout = self._custom_layout
-        for converted in self._to_packed(decoded):
+        for converted in self._to_packed(decoded):  # with interleaved channels
             samples = converted.to_ndarray().reshape(converted.samples, -1)  # (1, n · channels) → (n, channels)
             self._check_duration(decoded, Fraction(len(samples), rate))
-            if self.decoded_until is None:
+            if self.decoded_until is None:  # this is the first frame
                 self.decoded_until = self.start_seconds if decoded.pts is None else self._to_seconds(decoded.pts)
             elif decoded.pts is not None and self._has_timestamps and not self._is_consecutive(decoded.pts, rate):
-                shift = self._shift(decoded.pts, Fraction(len(samples), rate))
-                if shift > 0:  # a gap
-                    yield from self._append_silence(shift, rate, layout, samples)
+                shift_seconds = self._shift(decoded.pts, Fraction(len(samples), rate))
+                if shift_seconds > 0:  # a gap
+                    yield from self._append_silence(shift_seconds, rate, layout, samples)
                 else:  # drop any samples that overlap the earlier audio
-                    samples = samples[round(-shift * rate) :]
+                    samples = samples[round(-shift_seconds * rate) :]
             if decoded.pts is not None:
                 self._last_pts = decoded.pts
             self._next_pts = None if decoded.pts is None else decoded.pts + len(samples)

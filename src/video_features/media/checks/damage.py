@@ -105,15 +105,16 @@ class DamagedFrameHandler:
                     Hint("{damaged} uses such frames, and {} skips them", Setting("damaged", "drop"), damaged="keep")
                 ],
             )
-        elif self._policy != "drop":
+        elif self._policy != "drop":  # pass the frame on as it is
             yield sample
         elif not sample.is_damaged:
             yield from self._release_held()
-            self._held = sample
+            self._held = sample  # hold it back, because damaged frames may follow
         elif self._held is not None:
             self._held = self._held.retimed(self._held.seconds, sample.end_seconds)
 
     def _count_if_in_segment(self, damaged: Frame) -> None:
+        """Count a damaged frame if it overlaps the segment that is read. For a live source, also report it at once."""
         start, end = self._segment.overlap(damaged.seconds, damaged.end_seconds)
         if start < end:
             if self._count == 0:

@@ -161,6 +161,8 @@ class Container:
         return _borrow_binary_file(self._file)
 
     def _open(self, hwaccel: Any) -> InputContainer:
+        """Open the file with PyAV. If that fails, raise a MediaError that names the most specific cause."""
+        # Only a file that is given by its path may make FFmpeg open other files, as a playlist does.
         options: Any = {} if isinstance(self._file, str) else NO_EXTERNAL_ACCESS
         if hasattr(self._file, "av_options"):
             options = self._file.av_options()

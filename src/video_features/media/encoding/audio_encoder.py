@@ -38,9 +38,9 @@ def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) ->
 def choose_audio_codec(track: AudioFileTrack, *, has_video: bool) -> AudioCodec:
     """Return the most widely supported codec that keeps all channels, and does not clip floating-point PCM."""
     context = track.stream.codec_context
-    codec = context.codec.canonical_name
+    source_codec = context.codec.canonical_name
     is_float = context.format is not None and context.format.name.startswith(("flt", "dbl"))
-    if is_float and (codec.startswith("pcm_") or codec == "wavpack"):  # lossy decoders return floats, too
+    if is_float and (source_codec.startswith("pcm_") or source_codec == "wavpack"):  # lossy decoders return floats, too
         return "pcm_f32le"
     if track.channels > MAX_FLAC_CHANNELS:
         return "pcm_f32le" if is_float else "pcm_s24le"
@@ -48,10 +48,11 @@ def choose_audio_codec(track: AudioFileTrack, *, has_video: bool) -> AudioCodec:
         return "flac"
     if track.channels <= 2 or track.layout in AAC_LAYOUTS:
         return "aac"
-    if track.layout in AAC_LFE_LAYOUTS and codec in NARROW_LFE_CODECS:
+    # AAC low-pass filters the subwoofer (LFE) channel, which is harmless only if the source's codec has done so too.
+    if track.layout in AAC_LFE_LAYOUTS and source_codec in NARROW_LFE_CODECS:
         return "aac"
-    has_no_name = " channels" in track.layout
-    return "flac" if has_no_name or track.layout in MP4_FLAC_LAYOUTS else "pcm_s24le"
+    is_unnamed_layout = " channels" in track.layout  # such as "6 channels"
+    return "flac" if is_unnamed_layout or track.layout in MP4_FLAC_LAYOUTS else "pcm_s24le"
 
 
 class AudioEncoder:

@@ -105,19 +105,19 @@ def parse_mp4_box(file: IO[bytes], at: int) -> tuple[Element, int]:
 
 
 def parse_ebml_element(file: IO[bytes], at: int) -> tuple[Element, int]:
-    """Parse a Matroska element.
+    """Parse the Matroska element at the offset `at`, and return it with the offset of the next element.
 
     An element of unknown size, as in live streams, extends to the end of the file, and its children are parsed next.
     """
-    name = _read_vint(file, at)
-    digits = _read_vint(file, at + len(name))
+    element_id = _read_vint(file, at)
+    size_field = _read_vint(file, at + len(element_id))
     # Each byte of the size field has 7 value bits. If all value bits are set, the size is unknown.
-    unknown = (1 << 7 * len(digits)) - 1
-    size = int.from_bytes(digits, "big") & unknown
-    start = at + len(name) + len(digits)
-    if size == unknown:
-        return Element(name, start, file.seek(0, io.SEEK_END)), start
-    return Element(name, start, start + size), start + size
+    all_value_bits = (1 << 7 * len(size_field)) - 1
+    size = int.from_bytes(size_field, "big") & all_value_bits
+    start = at + len(element_id) + len(size_field)
+    if size == all_value_bits:
+        return Element(element_id, start, file.seek(0, io.SEEK_END)), start
+    return Element(element_id, start, start + size), start + size
 
 
 def _read_vint(file: IO[bytes], at: int) -> bytes:

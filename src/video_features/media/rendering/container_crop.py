@@ -82,8 +82,9 @@ def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
     numbers = dict.fromkeys(MATROSKA_FIELDS, 0)
     for name, start, end in iter_elements(file, parse_ebml_element, video.start, video.end):
         if name in numbers:
-            numbers[name] = int.from_bytes(unpack_at(file, start, f"{min(end - start, 8)}s")[0], "big")
-    width, height, left, top, right, bottom = numbers.values()
+            payload = unpack_at(file, start, f"{min(end - start, 8)}s")[0]  # an integer has at most 8 bytes
+            numbers[name] = int.from_bytes(payload, "big")
+    width, height, left, top, right, bottom = numbers.values()  # in the order of MATROSKA_FIELDS
     if not any((left, top, right, bottom)):
         return None
     return _Rectangle(left, top, width - left - right, height - top - bottom)
@@ -93,13 +94,13 @@ def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
     """Return the area of the frames that an MP4 track or a HEIF item keeps."""
     track = find_mp4_track(file, stream.id)
     children = _item_properties(file, stream.id) if track is None else iter_sample_entry_boxes(file, track)
-    boxes = {box.name: box.start for box in children}
+    box_offsets = {box.name: box.start for box in children}
     width, height = stream.codec_context.width, stream.codec_context.height
-    if b"ispe" in boxes:
-        width, height = unpack_at(file, boxes[b"ispe"], ">4x2I")
-    if b"clap" not in boxes:
+    if b"ispe" in box_offsets:  # a HEIF image declares its own size
+        width, height = unpack_at(file, box_offsets[b"ispe"], ">4x2I")
+    if b"clap" not in box_offsets:  # the "clean aperture" box declares the crop
         return _Rectangle(0, 0, width, height)
-    terms = unpack_at(file, boxes[b"clap"], ">4IiIiI")  # four fractions: the size, and the offset from the center
+    terms = unpack_at(file, box_offsets[b"clap"], ">4IiIiI")  # four fractions: the size, and the offset from the center
     crop_width, crop_height, x, y = (terms[k] / terms[k + 1] for k in range(0, 8, 2))
     left, top = int((width - crop_width) / 2 + x), int((height - crop_height) / 2 + y)
     return _Rectangle(left, top, round(crop_width), round(crop_height))

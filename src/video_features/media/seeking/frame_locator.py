@@ -90,8 +90,9 @@ class FrameLocator:
             MediaError: Decoding has failed.
         """
         wants_all = len(wanted) == len(self.times.starts)
-        wants = self._create_predicate(wanted) if self._has_packet_times and not wants_all else None
-        with closing(self._iter_samples(wants, on_sample)) as samples:
+        # The predicate lets the decoder skip unwanted frames. None decodes all frames.
+        predicate = self._create_predicate(wanted) if self._has_packet_times and not wants_all else None
+        with closing(self._iter_samples(predicate, on_sample)) as samples:
             numbered = self._number_frames(samples)
             covered = range(0)  # the indices that the current frame stands for
             for index in wanted:
@@ -148,16 +149,20 @@ class FrameLocator:
         return False
 
     def _list_frames_after_holes(self) -> list[int]:
-        """Return the indices of the segment's first few frames after each hole in the timestamps."""
+        """Return the indices of the segment's first few frames after each hole in the timestamps.
+
+        A hole is an unusually long interval between two frames, where a packet may have been lost.
+        """
         durations = np.diff(self.seconds)
         if not self.indices or not len(durations):
             return []
+        # Decoding starts at the keyframe before the segment, so holes from there on can affect the segment.
         keyframe = self.indices.start
         while keyframe > 0 and not self.times.is_keyframe(keyframe):
             keyframe -= 1
         after_holes = np.flatnonzero(durations > MIN_HOLE_RATIO * np.median(durations)) + 1
         after_holes = after_holes[(keyframe < after_holes) & (after_holes < self.indices.stop)]
-        if len(after_holes) > MAX_CHECKED_HOLES:
+        if len(after_holes) > MAX_CHECKED_HOLES:  # probably a variable frame rate, and too slow to check
             return []
         suspects: set[int] = set()
         for index in after_holes.tolist():
@@ -177,6 +182,7 @@ class FrameLocator:
     def _iter_samples(
         self, wants: FramePredicate | None = None, on_sample: Callable[[Track, Any], object] | None = None
     ) -> Generator[Frame | MediaError, None, None]:
+        """Decode the track, and call `on_sample` for each frame. The decoder may skip frames that `wants` rejects."""
         # `in_step=True` turns off seeking.
         samples = self._handle.get().samples([self._track], wants, in_step=self._is_sequential)
         try:
@@ -190,7 +196,10 @@ class FrameLocator:
                 samples.close()
 
     def _number_frames(self, frames: Iterator[Frame | MediaError]) -> Iterator[tuple[range, Frame]]:
-        """Yield each frame with its range of frame indices, which is longer than 1 if it replaces damaged frames."""
+        """Yield each frame with its range of frame indices, which is longer than 1 if it replaces damaged frames.
+
+        A frame's index is found by its start time in `self.times`. A frame at an unexpected time raises an error.
+        """
         times = self.times
         index = 0
         may_skip = True  # a pass may begin with a seek

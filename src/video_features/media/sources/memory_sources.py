@@ -146,7 +146,7 @@ def convert_memory_video(value: Any) -> Any:
             return value.get("path")
     if isinstance(value, bytes | bytearray | memoryview):
         return EncodedVideo(bytes(value))
-    if hasattr(value, "get_frame_at") and hasattr(value, "metadata"):
+    if hasattr(value, "get_frame_at") and hasattr(value, "metadata"):  # torchcodec's VideoDecoder
         return DecoderVideo(value)
     if _is_binary_file(value):
         return _read_whole(value)

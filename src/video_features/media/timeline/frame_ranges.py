@@ -126,7 +126,7 @@ class FrameRange:
         is_native = abs(grid.fps - self._fps) <= SAME_RATE_TOLERANCE * self._fps
 
         def first_from(boundary: Fraction) -> int:
-            slack = min(self._tolerance(boundary), 1 / grid.fps / 2) if is_native else 0
+            slack = min(self._tolerance(boundary), 1 / grid.fps / 2) if is_native else 0  # at most half a frame
             return grid.first_tick_from(boundary - slack)
 
         since, until = self.segment.start, self.segment.end

@@ -161,16 +161,17 @@ class PresentationClock:
             start = self._time_base * (ticks - self._start_ticks)
             if self._correct is not None:
                 start = self._correct(start)
-            start += self._clock_offset
+            start += self._clock_offset  # compensates for previous clock resets
             if start < self._last:
                 start = self._repair_backward_step(start, expected)
-        held = start - self._last  # the duration of the previous frame
-        if not self._frames:
+        previous_duration = start - self._last
+        if not self._frames:  # this is the first frame
             self._first = start
-        elif held > LONG_HOLD_SECONDS:
+        elif previous_duration > LONG_HOLD_SECONDS:
+            # Count the time after the previous frame's assumed end as a gap in the video.
             self._gap_seconds += start - self._gap_finder.frame_end(self._last, start)
-        elif held:
-            self._gap_finder.frame_duration = held
+        elif previous_duration:
+            self._gap_finder.frame_duration = previous_duration
         self._frames += 1
         self._last = start
         return start
@@ -265,17 +266,17 @@ class AudioAligner:
         if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and fits_original_clock:
             self._clock_offset = Fraction(0)  # a single timestamp was wrong; the clock was not reset
             return Fraction(0)
-        if -ahead > CLOCK_RESET_SECONDS:
+        if -ahead > CLOCK_RESET_SECONDS:  # a large backward jump is a clock reset: continue without a break
             self._resets.add(position, -ahead)
             self._clock_offset -= ahead
             return Fraction(0)
-        if ahead < 0 and (self._is_late or -ahead >= MIN_AUDIO_GAP_SECONDS):
-            late = min(-ahead, length)
-            self._overlaps.add(position, late, is_new=not self._is_late)
-            self._is_late = late == length
-            return -late
+        if ahead < 0 and (self._is_late or -ahead >= MIN_AUDIO_GAP_SECONDS):  # an overlap
+            trimmed = min(-ahead, length)
+            self._overlaps.add(position, trimmed, is_new=not self._is_late)
+            self._is_late = trimmed == length  # the whole chunk is dropped, so go on trimming the next chunk
+            return -trimmed
         self._is_late = False
-        if ahead < MIN_AUDIO_GAP_SECONDS:
+        if ahead < MIN_AUDIO_GAP_SECONDS:  # on time, apart from jitter
             self.is_aligned = True
             return Fraction(0)
         self._check_gap(position, ahead, seconds)

@@ -45,8 +45,8 @@ class VideoFileTrack(VideoTrackMetadata):
         self.skips_frames = False  # True if frames that no model samples may come without pixels
         self.decodes_all_packets = True  # False when seeking
         seconds_per_tick = self._time_base or 1 / self.fps
-        correct = LiveVideoClock(self.fps, container.live_faults).correct if container.is_live else None
-        self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps, correct)
+        correct_live_time = LiveVideoClock(self.fps, container.live_faults).correct if container.is_live else None
+        self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps, correct_live_time)
         has_b_frames = bool(stream.codec_context.has_b_frames)
         self.decoding_times = DecodingTimes(container.format, self.codec, has_b_frames=has_b_frames)
         self._converter = FrameConverter(container, stream, options)
@@ -89,10 +89,11 @@ class VideoFileTrack(VideoTrackMetadata):
                 self._last_duration = packet.duration or 0
             if packet.is_corrupt and self.codec == "hevc":  # FFmpeg's HEVC decoder does not flag corrupt frames
                 self._incomplete.add(packet.pts)
-        elif is_repeat_packet(packet):  # the decoder would treat it as the end of the stream
-            start = packet.dts if packet.pts is None else packet.pts
-            until = (start or 0) + (packet.duration or 0)
-            self._repeated_until = max(self._repeated_until, self._to_seconds(until))
+        elif is_repeat_packet(packet):
+            # This empty packet repeats the previous frame. The decoder would treat it as the end of the stream.
+            start_ticks = packet.dts if packet.pts is None else packet.pts
+            end_ticks = (start_ticks or 0) + (packet.duration or 0)
+            self._repeated_until = max(self._repeated_until, self._to_seconds(end_ticks))
             return ()
         return super()._decode_packet(packet)
 

@@ -94,6 +94,7 @@ class TransformersModel(ModelFamily):
         return self.transform  # `configure` has already applied the resize and crop settings
 
     def get_stream_fields(self) -> StreamFields:
+        """Add the checkpoint's digest, normalization, text encoder and zero-shot classes to the `Stream` arguments."""
         fields = super().get_stream_fields()
         fields["configuration"] = self.checkpoint.digest
         fields["postprocess"] = identity
@@ -271,12 +272,12 @@ class TransformersCheckpoint:
         else:
             kind = "tokens" if traces else "sequence"
         try:
-            found = self.inspect(_inspect_encoder, list(input_shape), kind)
+            descriptions = self.inspect(_inspect_encoder, list(input_shape), kind)
         except SettingsError:  # a subclass of ValueError, but its message is already meant for users
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
             raise SettingsError(explain(one_line_message(error))) from error
-        outputs = [EncoderOutput(TokenLayout(**layout), layer, module) for layout, layer, module in found]
+        outputs = [EncoderOutput(TokenLayout(**layout), layer, module) for layout, layer, module in descriptions]
         if selection.has_layers:
             outputs = [outputs[layer - 1] for layer in selection.resolve_layers(len(outputs))]
         for output in outputs:
@@ -300,11 +301,13 @@ class TransformersCheckpoint:
     def fetch_tokenizer(self) -> Path:
         """Download the tokenizer into `folder` if needed, and return the folder."""
         hint = ""
-        if not Path(self.name).expanduser().is_dir():
+        is_local_checkpoint = Path(self.name).expanduser().is_dir()
+        if not is_local_checkpoint:
             hint = "; if the Hugging Face Hub is unavailable, try again later"
-            cached = _contains_any(self.folder, VOCABULARY_FILES)
+            has_cached_vocabulary = _contains_any(self.folder, VOCABULARY_FILES)
             for file in TOKENIZER_FILES:
-                download_if_exists(split_revision(self.name)[0], file, self.folder, is_optional=cached)
+                repository = split_revision(self.name)[0]
+                download_if_exists(repository, file, self.folder, is_optional=has_cached_vocabulary)
         if not _contains_any(self.folder, VOCABULARY_FILES):
             raise WeightsError(
                 f"{self.name}: expected a tokenizer in {' or '.join(VOCABULARY_FILES)} of {self.folder}, "
@@ -327,7 +330,7 @@ def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
         if not isinstance(error, DownloadError):  # the repository has no such file
             _check_not_hub_adapter(location)
         raise
-    cached = _contains_any(config.parent, PROCESSOR_FILES)
+    cached = _contains_any(config.parent, PROCESSOR_FILES)  # if so, do not wait for a slow Hub to check the others
     processors = [download_if_exists(repository, file, config.parent, is_optional=cached) for file in PROCESSOR_FILES]
     if not any(processors):
         raise WeightsError(

@@ -33,8 +33,10 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     The metadata has hashes of the model's code and of the files that it declares, and the sizes of its windows.
     """
     identity = feature.identity
-    # The hashes of the model's single tensors and attributes are saved only once: in a signature, if there is any.
+    # Parts are the model's individual tensors and attributes. Their hashes are saved only once: with the model's
+    # results on test inputs (its signature) if there are any, or else here.
     signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
+    # If a module's results cannot be compared, a changed path is the only sign that it reads a different file.
     must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
     code = CodeMetadata(
         digest=feature.digest,
@@ -69,7 +71,7 @@ def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
         sizes["window_seconds"] = float(audio.size / audio.rate)
         sizes["hop_seconds"] = float(audio.step_seconds)
     for stream in extractor.all_streams():
-        if stream.window != Window():
+        if stream.window != Window():  # the default window is a single frame
             sizes[f"the window size of {stream.key}"] = int(stream.window.size)
             sizes[f"the window step of {stream.key}"] = int(stream.window.step)
     return sizes
@@ -83,11 +85,12 @@ def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) ->
     family = feature.family
     if family.selects_model:
         return {}
-    loaded = [stream.weights for stream in extractor.all_streams()]
+    stream_weights = [stream.weights for stream in extractor.all_streams()]
     checkpoints = {}
     for name, weights in list_local_checkpoints(family).items():
-        is_first = name in ("", family.list_models()[0])  # the model gets this entry as its `checkpoint`
-        if not is_first and weights not in loaded and Path(weights.source).exists():
+        # The model gets the first entry as its `checkpoint`. If there is only one unnamed entry, its name is "".
+        is_first = name in ("", family.list_models()[0])
+        if not is_first and weights not in stream_weights and Path(weights.source).exists():
             local = resolve_weights(weights, model=feature, allows_folder=True)
             checkpoints[f"{feature}/{name}"] = WeightsMetadata.from_weights(local)
     return checkpoints
@@ -123,7 +126,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
     identity = feature.identity
     for stream in extractor.streams:
         slot = stream.vf_model_slot
-        if slot.probe is None or slot.probe.is_deferred:
+        if slot.probe is None or slot.probe.is_deferred:  # the model has no results on test inputs
             continue
         slot.signature = replace(
             slot.probe.create_signature(),
@@ -144,7 +147,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
                 "store configuration on the model object, as changes to imported modules are not sent to workers",
             ],
         )
-        if isinstance(stream.weights, WeightsInMemory):
+        if isinstance(stream.weights, WeightsInMemory):  # the user has passed an `nn.Module`
             raise SettingsError(message)
         log.warning(message)  # a class may have random weights on purpose
         if not slot.probe.test_result.is_deterministic:
@@ -156,6 +159,8 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
 def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     """Return False if a worker's copy of an `nn.Module` gives other results on the CPU than the user's original.
 
+    A signature records a model's results on test inputs. It has no `samples` if those results are random.
+
     The check is needed only if the parent process has left the test on the GPU to a worker, so that the original has
     not been run. The parent calls this function first, which stores the original's results in `identity`.
     """
@@ -164,7 +169,7 @@ def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     cpu_key = f"cpu {key}"
     is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and bool(probe.create_signature().samples)
     if not is_repeatable_module or not (probe.has_asked_worker or cpu_key in identity.signatures):
-        return True
-    with noting_writes(identity.containers):
+        return True  # the check is impossible or not needed
+    with noting_writes(identity.containers):  # keeps the pass's side effects out of the model's digest
         signature = probe.measurer.create_cpu_signature()
     return signature is None or signature.agrees_with(identity.signatures.setdefault(cpu_key, signature))

@@ -48,13 +48,16 @@ def noting_writes(containers: Sequence[Container]) -> Iterator[None]:
 
 
 def read_original_entries(container: Container) -> dict[Any, Any]:
-    """Return a container's entries by key, index or name, without what forward passes have written."""
+    """Return a container's entries by key, index or name, without what forward passes have written.
+
+    The container is a dictionary, list, closure cell or class that a user's model uses, for example in a hook.
+    """
     entries = _read_entries(container)
     if id(container) not in _overwritten:
         return entries
-    earlier = _overwritten[id(container)].entries
+    previous_values = _overwritten[id(container)].entries  # _ABSENT for a key that a forward pass has added
     original = {}
-    for key, value in (entries | earlier).items():
+    for key, value in (entries | previous_values).items():
         if value is not _ABSENT:
             original[key] = value
         # A forward pass has added this list index or object key. Later passes add different keys, so ignore all the

@@ -53,12 +53,16 @@ class EmbeddingGemma(nn.Module):
         return {"": self.model}
 
     def forward(self, inputs: Any) -> tuple[Tensor, Tensor | None]:
+        """Embed [pixels, positions], a spectrogram, or [pixels, positions, spectrogram] as (B, D).
+
+        With `predict`, the embeddings are also the second output, for zero-shot classification.
+        """
         spans = [self._encode_frames(*inputs[:2])] if self._has_frames else []
         if self._has_audio:
             spans.append(self._encode_audio(inputs[2] if self._has_frames else inputs))
         tokens = torch.cat([span.tokens for span in spans], dim=1)
         mask = torch.cat([span.mask for span in spans], dim=1)
-        tokens, mask = _enclose(Span(tokens, mask), self.markers[0])
+        tokens, mask = _enclose(Span(tokens, mask), self.markers[0])  # add the BOS and EOS tokens
         # Move the padding to the end, as it would count toward positions and the sliding attention window.
         length = mask.shape[1]
         order = (torch.arange(length, device=mask.device) + length * (~mask).long()).argsort(dim=1)
@@ -68,23 +72,26 @@ class EmbeddingGemma(nn.Module):
         return embeddings, embeddings if self._predict else None
 
     def _encode_frames(self, pixels: Tensor, positions: Tensor) -> Span:
-        """Patches (B, T, n, pixels) at (x, y) positions (B, T, n, 2) → the tokens of all frames, each within markers.
+        """Return the tokens of all frames of each clip, with a start and an end token around each frame.
+
+        `pixels` has n flattened patches per frame, (B, T, n, values). `positions` has their (x, y), (B, T, n, 2).
 
         This reimplements the forward pass of transformers' vision tower, but keeps the padding. The original drops the
         padding, which makes its output shape depend on the data and prevents exporting the model.
         """
         tower = self.model.vision_tower
-        clips = len(pixels)
+        num_clips = len(pixels)
         pixels, positions = pixels.flatten(0, 1), positions.flatten(0, 1)
         is_padding = positions[..., 0] == PADDING
         patches = tower.patch_embedder(pixels, positions, is_padding)
         patches = tower.encoder(patches, attention_mask=~is_padding, pixel_position_ids=positions).last_hidden_state
-        per_token = tower.config.pooling_kernel_size**2
-        pooled = patches.float().unflatten(1, (-1, per_token)).mean(2) * tower.config.hidden_size**0.5
+        patches_per_token = tower.config.pooling_kernel_size**2
+        pooled = patches.float().unflatten(1, (-1, patches_per_token)).mean(2) * tower.config.hidden_size**0.5
         if tower.config.standardize:
             pooled = (pooled - tower.std_bias) * tower.std_scale
-        tokens, mask = _enclose(Span(self.model.embed_vision(pooled), ~is_padding[:, ::per_token]), self.markers[1])
-        return Span(tokens.reshape(clips, -1, tokens.shape[-1]), mask.reshape(clips, -1))
+        frames = Span(self.model.embed_vision(pooled), ~is_padding[:, ::patches_per_token])
+        tokens, mask = _enclose(frames, self.markers[1])  # the start and end tokens of a frame
+        return Span(tokens.reshape(num_clips, -1, tokens.shape[-1]), mask.reshape(num_clips, -1))
 
     def _encode_audio(self, spectrogram: Tensor) -> Span:
         is_valid = spectrogram[..., -1] > 0  # the last band is 0 for padding

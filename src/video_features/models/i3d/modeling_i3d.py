@@ -60,9 +60,9 @@ def load(
     for module in model.modules():
         if isinstance(module, nn.BatchNorm3d):
             module.eps = epsilon
-    published_name = _to_videogpt_name if is_pytorch_i3d else str
-    classifier = () if logits else CLASSIFIER_NAMES
-    load_state_dict_strict(model, state, path, published_name=published_name, classifier=classifier)
+    published_name = _to_videogpt_name if is_pytorch_i3d else str  # maps our keys to the file's; `str` keeps them
+    optional_modules = () if logits else CLASSIFIER_NAMES
+    load_state_dict_strict(model, state, path, published_name=published_name, classifier=optional_modules)
     head = PointwiseHead(model.conv3d_0c_1x1)
     return WithHead(nn.Sequential(model, head), nn.Identity()) if logits else WithHead(model, head)
 

@@ -69,17 +69,18 @@ class RaftTransform(ImageTransform):
     """Resizes frames, uint8 (H, W, 3) → uint8 (3, h, w). Raises MediaError if they are too small for RAFT."""
 
     def size(self, height: int, width: int) -> tuple[int, int]:
+        """Return the (height, width) after resizing. Raises MediaError if that is too small for RAFT."""
         resized = super().size(height, width)
         if min(resized) >= MIN_SIDE:
             return resized
         min_side_size = MIN_SIDE
         if self.longest:  # side_size applies to the longer side
             min_side_size = math.ceil(MIN_SIDE * max(height, width) / min(height, width))
-        frames = f"frames of {resized[1]}×{resized[0]} pixels"
+        frames_text = f"frames of {resized[1]}×{resized[0]} pixels"
         if self.resize:
-            frames = Message("{} with {side_size}", frames, side_size=self.resize[0])
+            frames_text = Message("{} with {side_size}", frames_text, side_size=self.resize[0])
         raise MediaError(
-            Message("{} are too small for raft, which needs at least {} pixels on each side", frames, MIN_SIDE),
+            Message("{} are too small for raft, which needs at least {} pixels on each side", frames_text, MIN_SIDE),
             hints=[Hint("set {side_size} or more", side_size=min_side_size)],
         )
 

@@ -82,15 +82,17 @@ class Whisper(nn.Module):
     ) -> tuple[Tensor, Tensor, Tensor]:
         """Apply self-attention, and return its output and the new token's key and value.
 
+        The cache is preallocated, and `is_unused` marks its positions that hold no token yet.
         The caller writes the key and value into the cache, because appending them here would copy the whole cache.
         """
-        keys, values = cache
+        cached_keys, cached_values = cache
         query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
         key, value = self._split_heads(attention.k_proj(hidden)), self._split_heads(attention.v_proj(hidden))
-        earlier = (query @ keys.transpose(2, 3)).masked_fill(is_unused, -torch.inf)
-        weights = torch.cat([earlier, query @ key.transpose(2, 3)], dim=-1).softmax(-1)
-        earlier_weights, own_weight = torch.split(weights, [keys.shape[2], 1], dim=-1)
-        return attention.out_proj(self._merge_heads(earlier_weights @ values + own_weight * value)), key, value
+        cached_scores = (query @ cached_keys.transpose(2, 3)).masked_fill(is_unused, -torch.inf)
+        weights = torch.cat([cached_scores, query @ key.transpose(2, 3)], dim=-1).softmax(-1)
+        cached_weights, own_weight = torch.split(weights, [cached_keys.shape[2], 1], dim=-1)
+        attended = cached_weights @ cached_values + own_weight * value
+        return attention.out_proj(self._merge_heads(attended)), key, value
 
     def _attend_to_audio(
         self, attention: Any, hidden: Tensor, audio: Sequence[Tensor], is_masked: Tensor

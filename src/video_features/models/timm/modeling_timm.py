@@ -106,6 +106,7 @@ def _copy_without_classifier(model: Any) -> Any:
 
 def _load_converted(name: str, state: StateDict, path: Path) -> Any:
     """Load a checkpoint in the model's original format, which timm converts. Raises WeightsError if it does not fit."""
+    # Make timm load `state` as the pretrained weights, instead of downloading them.
     overlay = {"state_dict": state, "custom_load": False, "source": ""}
     create_model = partial(timm.create_model, name, pretrained=True, pretrained_cfg_overlay=overlay)
     try:
@@ -116,6 +117,7 @@ def _load_converted(name: str, state: StateDict, path: Path) -> Any:
         raise WeightsError(
             Message("{}: not the weights of {}{}; {}", path, name, hint, one_line_message(error))
         ) from error
+    # timm loads some models with `strict=False`, so look for tensors that nothing was copied into.
     missing = [key for key, tensor in model.state_dict(keep_vars=True).items() if id(tensor) not in recorder.targets]
     if missing:
         hint = _find_candidates(name).hint(state)
@@ -123,7 +125,7 @@ def _load_converted(name: str, state: StateDict, path: Path) -> Any:
             Message("{}: not the weights of {}{}; missing: {} …", path, name, hint, ", ".join(missing[:3]))
         )
     check_finite(model.state_dict(), path)
-    model.pretrained_cfg.pop("state_dict", None)
+    model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
     return model
 
 

@@ -202,12 +202,12 @@ class ShardedDataset:
 
         The first call for a shard verifies all of its videos, so that the shard is opened only once.
         """
-        if not video.is_packed:
+        if not video.is_packed:  # the video still has a file of its own
             self._verify(video)
             return
         with self.shards.verify_lock:
             if video.file not in self._problems:
-                problems: dict[str, str] = {}
+                problems: dict[str, str] = {}  # error messages by video name
                 in_shard = [other for other in self.shards.iter_videos() if other.file == video.file]
                 for other in in_shard or [video]:
                     try:
@@ -289,7 +289,7 @@ class ShardFiles:
                 numbers[self._prefix + name] = number
         self.damaged = {file: error for file, error in self.damaged.items() if file in numbers}
         files = sorted(numbers, key=lambda file: (numbers[file], file))
-        if files == list(self._indexes):
+        if files == list(self._indexes):  # no shard was added or removed
             return
         folder = CachedFolder(self._storage, self._folder, self._catalog)
         indexes = self._storage.map(partial(self._load_index, folder), files)
@@ -305,10 +305,14 @@ class ShardFiles:
         return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
 
     def _load_index(self, folder: CachedFolder, file: str) -> ListedShard | None:
-        """Return a shard's index from memory, the catalog or the file. Return None if the shard is damaged or gone."""
+        """Return a shard's index from memory, the catalog or the file. Return None if the shard is damaged or gone.
+
+        The index lists the shard's videos. The catalog caches it on disk: a header under `key`, and the videos' entries
+        under `key`, `key + 1`, and so on.
+        """
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
-        key = folder.get_catalog_key(basename(file), is_immutable=True)
+        key = folder.get_catalog_key(basename(file), is_immutable=True)  # 0 if the shard cannot be cached
         # Include the index version in the key. A newer release may use the same catalog, and may have cached shards
         # there that this release cannot read.
         if key:
@@ -357,7 +361,11 @@ class ShardFiles:
         return (ShardVideo(file, entry) for file, entry in self._videos.values())
 
     def read(self, video: ShardVideo, *, verify: bool = False) -> Features:
-        """Read a video; `verify` compares its checksum. Raises FileNotFoundError, DamagedError or OutputError."""
+        """Read a video; `verify` compares its checksum. Raises FileNotFoundError, DamagedError or OutputError.
+
+        A video is first saved in a file of its own, and later packed into a shard with other videos. FileNotFoundError
+        means that the video's file has been removed or replaced since it was listed.
+        """
         entry = video.entry
         location = display_location(self._storage.location(video.file))
         with self._read_lock:

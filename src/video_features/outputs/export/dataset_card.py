@@ -84,11 +84,12 @@ def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
 
 def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
     """Return the text of README.md: YAML front matter, a description of the features, and code that loads them."""
+    # The template puts `loading` in a code block. Each example that is prepended ends its block and opens the next.
     loading = LOADING_EXAMPLE
     metadata: dict[str, Any] = {"tags": ["video_features"]}
     tables = _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}")
     if tables:
-        config = json.dumps(next(iter(tables)), ensure_ascii=False)
+        config = json.dumps(next(iter(tables)), ensure_ascii=False)  # the first config's name, quoted
         loading = (
             f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {config})\n```\n\n```python\n{loading}'
         )
@@ -133,7 +134,7 @@ def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: s
     Warns about legacy files with tensor columns, which `datasets` cannot read.
     """
     tables: dict[tuple[str, str], tuple[str, list[str]]] = {}  # {(folder, schema): (title, files)}
-    unreadable: dict[str, None] = {}
+    unreadable: dict[str, None] = {}  # an ordered set of file names
     for group in groups:
         for name in group.files:
             if name.endswith(".parquet"):
@@ -152,12 +153,13 @@ def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: s
         log.warning(
             "%s: %s: %s; %s", folder, cause, ", ".join(unreadable), suggest_conversion(folder, "parquet", target)
         )
+    # Number the tables that share a title, as in "clip 1" and "clip 2".
     title_counts = Counter(title for title, _ in tables.values())
-    numbered = []
+    unique_titles = []
     for number, (title, _) in enumerate(tables.values(), 1):
-        numbered.append(title if title_counts[title] == 1 else f"{title} {number}")
+        unique_titles.append(title if title_counts[title] == 1 else f"{title} {number}")
     files = (list(dict.fromkeys(names)) for _, names in tables.values())
-    return dict(zip(_make_config_names(numbered), files, strict=True))
+    return dict(zip(_make_config_names(unique_titles), files, strict=True))
 
 
 def _make_config_names(titles: list[str]) -> list[str]:
@@ -219,22 +221,22 @@ def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles:
     Handwritten configs are kept. Configs from an earlier push are replaced if they belong to a model in `titles`.
     Otherwise, only their names are sanitized, because one invalid name keeps the entire dataset from loading.
     """
-    new = {config["config_name"]: config for config in generated}
+    generated_by_name = {config["config_name"]: config for config in generated}
     # Matches a title with or without the numbers that make config names unique, such as "clip 2".
-    replaced = re.compile(f"({'|'.join(map(re.escape, titles))})( [0-9]+)*")
+    title_pattern = re.compile(f"({'|'.join(map(re.escape, titles))})( [0-9]+)*")
     configs = []
     for config in existing:
         fields = config if isinstance(config, dict) else {}
         name = INVALID_CONFIG_CHARS.sub("_", str(fields.get("config_name")))
         files = [str(file) for file in _ensure_list(fields.get("data_files"))]
         is_from_push = bool(files) and all(map(PUSHED_FILE_PATTERN.fullmatch, files))
-        if name in new:
-            configs.append({**fields, **new.pop(name)})
+        if name in generated_by_name:
+            configs.append({**fields, **generated_by_name.pop(name)})
         elif not is_from_push:
             configs.append(config)
-        elif not replaced.fullmatch(name):
+        elif not title_pattern.fullmatch(name):
             configs.append({**fields, "config_name": name})
-    return [*configs, *new.values()]
+    return [*configs, *generated_by_name.values()]
 
 
 def _ensure_list(value: Any) -> list[Any]:

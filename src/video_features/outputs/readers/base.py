@@ -150,8 +150,9 @@ class SavedOutput(ABC):
         if len(shapes) == 1 or not self.metadata.is_from_own_model:
             return next(iter(shapes))
         features = self.load()
-        floats = [key for key in shapes if key in (features.scales or {}) or features.values[key].dtype.kind == "f"]
-        candidates = floats or list(shapes)
+        # An array that has scales holds quantized floats.
+        float_keys = [key for key in shapes if key in (features.scales or {}) or features.values[key].dtype.kind == "f"]
+        candidates = float_keys or list(shapes)
         return next((key for key in candidates if get_vector_dim(shapes[key]) > 1), candidates[0])
 
     def count_measured(self, key: str) -> int:

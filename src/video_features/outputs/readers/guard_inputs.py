@@ -39,6 +39,7 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
     with log_and_ignore(OSError, log, "%s may be an input", location), location.open("rb") as file:
         parents = (*location.resolve().parents, *location.absolute().parents)
         is_inside = isinstance(root, Path) and any(map(root.samefile, parents))
+        # A file with several hard links may also be in `root`. A zero byte reveals a video or a checkpoint.
         return is_inside or location.stat().st_nlink > 1 or b"\0" in file.read(SNIFFED_BYTES)
     return True
 

@@ -17,6 +17,7 @@ REQUIRES = {"opentimelineio": "otio"}
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    """Write the rows as an OpenTimelineIO timeline, with one clip per row."""
     from opentimelineio import opentime, schema
 
     def time_range(first: int, count: int, fps: float) -> opentime.TimeRange:
@@ -32,6 +33,7 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
         last_stops[edit.path] = max(stop, last_stops.get(edit.path, stop))
     for edit in edits:
         fps = edit.fps or DEFAULT_FPS
+        # OTIO counts frames from timecode zero, so convert the file's start timecode to a frame number.
         origin = (edit.media.timecode or Timecode()).to_frames(max(1, round(fps)))
         first, stop = edit.to_frame_range(fps)
         declared_frames = round((edit.media.seconds or 0) * fps)

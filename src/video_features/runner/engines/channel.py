@@ -101,6 +101,7 @@ class _Sender:
                 self._write_outbox()
 
     def _write_outbox(self) -> None:
+        """Send all queued messages. Any failure marks the channel as broken."""
         self._is_writing = True
         try:
             while self._outbox:

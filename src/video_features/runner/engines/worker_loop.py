@@ -154,6 +154,8 @@ class WorkerStopped(Exception):
 def run_worker_process(connection: Connection, parent: Connection, is_verbose: bool) -> None:
     """Serve the parent at the other end of `connection`: probe the models if asked, load them, then run tasks.
 
+    Probing runs the models on test inputs, to find metadata such as their output shapes.
+
     Args:
         parent: A pipe whose other end only the parent holds, so that it closes when the parent exits.
         is_verbose: Whether the parent wants the log messages of the level DEBUG.
@@ -173,17 +175,19 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
     with suppress(KeyboardInterrupt, ChannelClosed, WorkerStopped):
         unblock_signals()
         request = channel.receive()
-        known: FindingsByKey = {}
+        reusable_findings: FindingsByKey = {}
         if isinstance(request, ProbeModels):
             with _using_rng_state(request.rng_state):
                 probed = _probe_models(request.config)
             channel.send(probed)
-            if request.rng_state is None:  # the models are loaded without the seed, which may change their weights
-                known = probed.findings
+            # Do not reuse what was probed with the parent's seed. The models are loaded without that seed, which may
+            # change their weights.
+            if request.rng_state is None:
+                reusable_findings = probed.findings
             request = channel.receive()
         try:
             device = _claim_device(request.config, request.device)
-            with probe_options(known=known):
+            with probe_options(known=reusable_findings):
                 processor = request.config.create_processor(request.threads, _get_probe_device(device))
             package_log.setLevel(logging.DEBUG if is_verbose else logging.INFO)
             processor.load(device)
@@ -244,7 +248,10 @@ def _probe_models(config: WorkerConfig) -> ProbeDone:
 
 
 def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> None:
-    """Run tasks in order until `receive` or `send` raises. Raises WorkerStopped if the device fails."""
+    """Run tasks in order until `receive` or `send` raises. Raises WorkerStopped if the device fails.
+
+    Videos share batches, so a video stays in `in_progress` after it is decoded, until its last batch has run.
+    """
     in_progress: deque[VideoInProgress] = deque()
     reported_at = 0.0
     last_computed: ComputeProgress | None = None

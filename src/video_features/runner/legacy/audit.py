@@ -38,7 +38,7 @@ class LegacyOutputAudit:
         self._has_warned = False
 
     def audit(self, task: Task, outcome: Outcome) -> Outcome:
-        """Return the outcome, with a warning if it needs an audit and the output has a defect."""
+        """Check an older release's output for known defects, and return the outcome, with a warning for any defect."""
         if not self.needs_audit(task, outcome):
             return outcome
         assert outcome.features is not None
@@ -57,7 +57,12 @@ class LegacyOutputAudit:
         return replace(outcome, warnings=(text,))
 
     def needs_audit(self, task: Task, outcome: Outcome) -> bool:
-        """Return True for a legacy output that no run has audited yet."""
+        """Return True for a legacy output that no run has audited yet.
+
+        An audit checks an output that an older release saved for defects that have since been corrected. Each
+        correction has a revision number, and the run log records the revision at each audit.
+        """
+        # Only existing (skipped) outputs are audited, and only if the log of previous audits has been read.
         if self._run_log is None or not self._run_log.has_read or outcome.status != "skipped":
             return False
         if outcome.features is None:

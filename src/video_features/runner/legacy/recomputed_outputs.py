@@ -40,9 +40,11 @@ def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
 
 
 def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
+    """Whether an older release had to guess this model's output tensor or axes, or may have mixed up its batches."""
     structure, probe = stream.vf_structure, stream.vf_model_slot.probe
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
-    if probe is not None:
+    if probe is not None:  # the model's output is found by running it on test inputs
+        # Recomputing proves something only if the model has accepted the test inputs, and its results are not random.
         is_repeatable = not probe.is_deferred and bool(probe.create_signature().samples)
         return is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
     # Older releases took these models' layers from the model library, so only `pool` involved a guess.
@@ -78,15 +80,18 @@ def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: floa
     Checks one video per frame size and caches the result, unless the model's outputs depend on the batch.
     """
     slot = video.extractor.streams[0].vf_model_slot
+    # Do not cache if a test on generated inputs was impossible (`is_deferred`), or showed that the batch matters.
     if slot.probe is not None and (slot.probe.is_deferred or not slot.probe.test_result.is_batch_independent):
         return _compare(video, stored, tolerance)
     source = stored.record["source"]
     step_shapes = [shape[1:] for shape in stored.shapes.values()]
     frame_size = [source.get(name) for name in ("height", "width", "transposed")]
-    key = json.dumps([frame_size, step_shapes, stored.record["versions"], stored.record.get("runtime"), tolerance])
-    if key not in video.recomputed_verdicts:
-        video.recomputed_verdicts[key] = _compare(video, stored, tolerance)
-    return video.recomputed_verdicts[key]
+    cache_key = json.dumps(
+        [frame_size, step_shapes, stored.record["versions"], stored.record.get("runtime"), tolerance]
+    )
+    if cache_key not in video.recomputed_verdicts:
+        video.recomputed_verdicts[cache_key] = _compare(video, stored, tolerance)
+    return video.recomputed_verdicts[cache_key]
 
 
 def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:

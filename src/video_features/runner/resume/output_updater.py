@@ -47,7 +47,8 @@ class OutputUpdater:
     def carry_out(self, decision: Decision) -> dict[str, Outcome]:
         """Carry out the UPDATE and COPY actions, and return the outcomes of all features that need no extraction.
 
-        The caller must have claimed the task.
+        UPDATE saves the video's current path and fingerprint in an existing output. COPY reuses the output of an
+        identical video. The caller must have claimed the task.
         """
         task = decision.task
         outcomes = {}
@@ -67,6 +68,7 @@ class OutputUpdater:
                 else:
                     log.warning("%s; extracting %s instead", error, escape_unprintable(task.location))
         if self._decider.known is not None:
+            # If the video has moved, keep other videos from being matched to its old file.
             self._decider.known.note_move(decision.updated_name, decision.origin)
         return outcomes
 
@@ -82,6 +84,7 @@ class OutputUpdater:
         return replace(action, output=updated.output) if updated.output is not None else updated
 
     def _copy(self, task: Task, name: str, action: Action, *, with_preview: bool) -> Outcome:
+        """Save a copy of an identical video's output as the output of the task's video, for the extractor `name`."""
         assert action.output is not None
         features = action.output.features
         metadata = OutputMetadata.from_json(features.record)
@@ -115,7 +118,10 @@ class OutputUpdater:
         )
 
     def remember(self, task: Task, outcomes: Iterable[Outcome]) -> None:
-        """Record a video's finished outputs so that its copies can reuse them, and fingerprint legacy outputs."""
+        """Record a video's finished outputs so that its copies can reuse them, and fingerprint legacy outputs.
+
+        `_decider.known` finds saved outputs by their video's content. A fingerprint is a hash of that content.
+        """
         if self._decider.known is None or not task.is_local:
             return
         for outcome in outcomes:
@@ -125,9 +131,10 @@ class OutputUpdater:
             if metadata["source"].get("size_bytes") is None:  # arrays without metadata
                 continue
             source = self._decider.fingerprints.complete(SourceMetadata.from_json(metadata["source"]))
-            if source.sample_digest is None and outcome.status == "skipped":
+            if source.sample_digest is None and outcome.status == "skipped":  # a legacy output without a fingerprint
                 source = self._add_fingerprint(task, OutputMetadata.from_json(metadata))
-            self._decider.known.add(task.name, self._decider.provenance[outcome.extractor_name].model_label, source)
+            model_label = self._decider.provenance[outcome.extractor_name].model_label
+            self._decider.known.add(task.name, model_label, source)
 
     def _add_fingerprint(self, task: Task, metadata: OutputMetadata) -> SourceMetadata:
         fingerprints = self._decider.fingerprints

@@ -38,24 +38,24 @@ def link_code_versions(
 
     A new link between versions is also saved in the output folder, except in a dry run.
     """
-    if sink.storage is None or sink.root is None:
+    if sink.storage is None or sink.root is None:  # the run saves no files
         return
     versions = CodeVersions(sink.storage)
     for extractor in extractors:
-        if extractor.vf_tracked is None:
+        if extractor.vf_tracked is None:  # a built-in model
             continue
         provenance = extractor.provenance(get_weights)
         link = None
         if run.assume_unchanged:
             link = _link_to_saved_outputs(versions.apply(provenance), sink.root)
-        if link is None:
+        if link is None:  # let later runs recognize the model even if the file paths in it change
             link = _link_to_other_paths(versions.apply(provenance))
         if link is not None:
             versions.links.append(link)
             if not is_dry_run:
                 _save_link(versions, link)
         linked = versions.apply(provenance)
-        # A value of None tells readers not to compare that checkpoint.
+        # `counts_as` overrides values when outputs are compared. None excludes a checkpoint that legacy outputs lack.
         counts_as = linked.counts_as | dict.fromkeys(_list_legacy_untracked(provenance, sink.root))
         extractor.vf_tracked = replace(
             extractor.vf_tracked, linked_versions=linked.linked_versions, counts_as=counts_as
@@ -63,9 +63,12 @@ def link_code_versions(
 
 
 def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink | None:
-    """Return a link to the code versions of all saved outputs that differ from the run only in code, or None."""
+    """Return a link to the code versions of all saved outputs that differ from the run only in code, or None.
+
+    A link declares that several versions of a user's code are the same model, so their outputs are not recomputed.
+    """
     outputs = list_run_outputs(RunSettings(output_path=root), [current.feature])
-    # Outputs of one kind have the same model, settings and code.
+    # Outputs of one kind have the same model, settings and code. Outputs without metadata have no `kind_text`.
     kinds = Counter(output.entry.kind for output in outputs if output.entry.kind_text)
     accepted = [kind for kind, _ in kinds.most_common() if differs_only_in_code(kind.provenance, current)]
     if not accepted:
@@ -73,6 +76,7 @@ def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink |
     count = pluralize(sum(kinds[kind] for kind in accepted), "saved output")
     log.info("Assuming that %s is unchanged for %s", current.model_label, count)
     versions = list_versions(current).union(*(list_versions(kind.provenance) for kind in accepted))
+    # In comparisons, all linked versions count as the version that has the most outputs.
     most_common = accepted[0].provenance.get_compared_settings()
     counts_as = {name: most_common.get(name) for name in get_code_settings(current)}
     return VersionLink(current.model_label, sorted(versions), counts_as, is_assumed=True)

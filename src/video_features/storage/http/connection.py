@@ -68,6 +68,7 @@ def get_proxy(url: str, *, with_socks: bool = False) -> urllib.parse.SplitResult
 
     server = urllib.parse.urlsplit(url)
     address = get_proxies(with_socks=with_socks).get(server.scheme)
+    # Match NO_PROXY against HOST:PORT, without any USER:PASSWORD@.
     if address is None or proxy_bypass(server.netloc.rpartition("@")[2]):
         return None
     with suppress(ValueError):  # the error's message may quote part of the password

@@ -47,13 +47,14 @@ def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking
         with hold_claim(root, root / folder / PACKING_LOCK_NAME, lease_seconds, blocking=blocking) as acquired:
             yield acquired
         return
+    # In object storage, each process writes a ticket file, and the process with the oldest ticket holds the lock.
     ticket = f"{folder}/{TICKET_PREFIX}{socket.gethostname()}~{os.getpid()}~{uuid.uuid4().hex}"
     released = threading.Event()
     heartbeat = threading.Thread(target=_send_heartbeats, args=[storage, ticket, released], daemon=True)
     try:
         storage.write(ticket, b"")
         heartbeat.start()
-        time.sleep(SETTLE_SECONDS)
+        time.sleep(SETTLE_SECONDS)  # timestamps are coarse, so wait for any tickets that get the same time
         _, oldest_ticket = min(_live_tickets(storage, folder), default=(None, ""))
         yield oldest_ticket == ticket
     finally:
@@ -77,6 +78,9 @@ def _send_heartbeats(storage: Storage, ticket: str, released: threading.Event) -
 def _live_tickets(storage: Storage, folder: str) -> Iterator[tuple[datetime, str]]:
     """Yield (creation time, name) for the tickets of live processes, and remove the stale ones.
 
+    A ticket is a file with which a process asks for the folder's lock. The process shows that it is alive by rewriting
+    a heartbeat file next to its ticket.
+
     The newest timestamp serves as the server's current time, because this process has just written its ticket.
     """
     stats = storage.stat_files(folder, recursive=False)
@@ -84,7 +88,8 @@ def _live_tickets(storage: Storage, folder: str) -> Iterator[tuple[datetime, str
     for name, created in times.items():
         if name.endswith(HEARTBEAT_SUFFIX):
             continue
-        if _is_stale(name, times.get(name + HEARTBEAT_SUFFIX, created), now=max(times.values())):
+        last_heartbeat = times.get(name + HEARTBEAT_SUFFIX, created)
+        if _is_stale(name, last_heartbeat, now=max(times.values())):
             _remove(storage, name)
         else:
             yield created, name

@@ -76,7 +76,8 @@ def split_member_path(location: str) -> MemberPath | None:
     path = str(to_local_path(location)) if URL_PREFIX.match(location) else location
     for match in ARCHIVE_END.finditer(path):
         archive, rest = path[: match.end()], path[match.end() :].replace(os.sep, "/")
-        if rest[:1] in ("", "/") and _may_be_archive(archive):
+        ends_path_component = rest[:1] in ("", "/")
+        if ends_path_component and _may_be_archive(archive):
             return MemberPath(archive, normalize_member_name(rest))
     return None
 
@@ -189,7 +190,7 @@ def list_parts(archive: str) -> list[str]:
     match = None if has_archive_suffix(archive) else PART_NAME.search(archive)
     if match is None:
         return [archive]
-    first_counter = match[1]
+    first_counter = match[1]  # such as "00" or "aa"
     counters: Iterable[str]
     if first_counter.isdigit():
         counters = (str(number).zfill(len(first_counter)) for number in count(int(first_counter)))

@@ -70,6 +70,7 @@ class ReferenceOutput(SavedOutput):
             raise OutputError(f"{location}: features cannot be read ({format_exception(error)})") from error
 
     def _load(self) -> Features:
+        """Load arrays that have no sidecar, as v-iashin/video_features writes them. Unknown times become NaN."""
         storage = self.folder.storage
 
         def read(key: str) -> Any:
@@ -118,16 +119,16 @@ def find_bare_arrays(
     keys = tuple(provenance.weights) or (provenance.feature,)
     if provenance.feature == "i3d":
         keys = I3D_KEYS
-    values = find_files(keys)
-    if not values:
+    feature_files = find_files(keys)
+    if not feature_files:
         return None
-    is_native = bool(find_files(NATIVE_ONLY_KEYS))
+    is_native = bool(find_files(NATIVE_ONLY_KEYS))  # only this package writes arrays such as the end times
+    # The file `v_end_timestamps_ms` is ambiguous: it has the end times of the video `v`, or the start times of a video
+    # `v_end`. If `v_end` has features, decide by that video's files instead.
     end_video_paths = replace(paths, stem=f"{paths.stem}_end")
-    if is_native and find_files(
-        keys, end_video_paths
-    ):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
+    if is_native and find_files(keys, end_video_paths):
         is_native = bool(find_files(NATIVE_ONLY_KEYS, end_video_paths))
-    names = values | find_files(TIMING_KEYS)
+    names = feature_files | find_files(TIMING_KEYS)
     output = ReferenceOutput(CachedFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
     return output, is_native
 
@@ -135,16 +136,22 @@ def find_bare_arrays(
 def _find_bare_bundle(
     storage: Storage, paths: OutputPaths, format: BundleFormat
 ) -> tuple[ReferenceOutput, bool] | None:
+    """Return the output in a multi-array file without a sidecar, and whether this package wrote that file.
+
+    Returns None if the file does not exist.
+    """
     name = paths.array(paths.feature, format)
     if storage.size(name) is None:
         return None
-    keys = [paths.feature]
+    keys = [paths.feature]  # assumed if the file cannot be read
     with log_and_ignore(Exception, log, "%s is damaged, or from another program", name):
         keys = list(read_bundle(storage, name, format))
-    is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)
-    values = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
-    names = dict.fromkeys(values if is_native else [paths.feature], posixpath.basename(name))
-    return ReferenceOutput(CachedFolder(storage, paths.folder), paths.stem, paths.feature, format, names), is_native
+    is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)  # only this package writes these keys
+    feature_keys = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
+    files_by_key = dict.fromkeys(feature_keys if is_native else [paths.feature], posixpath.basename(name))
+    return ReferenceOutput(
+        CachedFolder(storage, paths.folder), paths.stem, paths.feature, format, files_by_key
+    ), is_native
 
 
 def iter_reference_outputs(
@@ -162,10 +169,10 @@ def iter_reference_outputs(
             # These arrays are from an interrupted run of this package, so the output is unfinished.
             if not files.keys().isdisjoint(NATIVE_ONLY_KEYS):
                 continue
-            timing = {key: files[key] for key in TIMING_KEYS if key in files}
-            for feature, values in _group_by_feature(files).items():
-                if timing or feature in folder.parts[-2:] or include in values.values():
-                    yield ReferenceOutput(folder, stem, feature, format, values | timing)
+            timing_files = {key: files[key] for key in TIMING_KEYS if key in files}
+            for feature, feature_files in _group_by_feature(files).items():
+                if timing_files or feature in folder.parts[-2:] or include in feature_files.values():
+                    yield ReferenceOutput(folder, stem, feature, format, feature_files | timing_files)
 
 
 def _group_by_stem(names: Collection[str], format: Format) -> dict[str, dict[str, str]]:

@@ -131,6 +131,7 @@ class OutputListing:
         if self._other_settings is None:
             examples = {}
             if self._has_model_with_several_settings():
+                # Look only at videos that may have several outputs of one model.
                 for _, groups in self._iter_grouped(self.lookup.list_contested()):
                     examples.update(groups.other_settings)
             self._other_settings = examples
@@ -239,11 +240,16 @@ class EntryLookup:
         return sorted(found)
 
     def list_contested(self) -> list[int]:
-        """Return the positions of the outputs whose video may have another output of the same model."""
+        """Return the positions of the outputs whose video may have another output of the same model.
+
+        Positions are indices into `_entries`. Outputs whose videos have the same file stem are included if a model and
+        segment occur twice, or if their paths differ, because two paths may lead to one video.
+        """
         contested = set[int]()
         for positions in self._by_stem.values():
             if len(positions) > 1:
                 entries = [self._entries[position] for position in positions]
+                # An entry without `kind_text` has no metadata, so its model is unknown.
                 models_and_segments = {
                     (entry.kind.provenance.model_label if entry.kind_text else "", entry.segment_key)
                     for entry in entries
