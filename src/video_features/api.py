@@ -291,7 +291,7 @@ def extract(
         observer = ProgressObserver(job.total, on_long_run=job.suggest_fast) if shows_progress else None
         return job.restore_order(job.outcomes(observer))
 
-    spellings = find_keyword_spellings(settings)
+    spellings = find_keyword_spellings(settings)  # so that messages name each setting as the caller did
     return Run("extract", start, job.root, num_features=len(job.names), progress=progress, spellings=spellings)
 
 
@@ -417,6 +417,7 @@ def load(
         raise SettingsError(f"{feature.name} is already loaded", hints=["for other settings, pass its name to load"])
     names, settings = open_models([feature], settings | _drop_defaults(transform=transform))
     settings = _rename_to_settings(settings, names)
+    # Settings of a whole run, such as `output`, do not belong to an extractor.
     misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
     if misplaced:
         if misplaced == {"source_fps"}:
@@ -434,10 +435,12 @@ def load(
     (extractor,) = replace(request, features=features).build_extractors()
     warn_about_unused_prompts(request)
     if has_default_colors(request, extractor.name):
-        extractor = extractor.changed(vf_color_notice=ColorNotice())
-    given = [name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES]
-    loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name), given)
-    defer_conversions(loaded)
+        extractor = extractor.changed(vf_color_notice=ColorNotice())  # warns if a video's color tags are ignored
+    given_setting_names = [
+        name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
+    ]
+    loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
+    defer_conversions(loaded)  # any conversion to OpenVINO runs in the background
     return loaded
 
 
@@ -606,7 +609,7 @@ def embed_text(
         precision=precision,
     )
     (extractor,) = _create_request([feature], settings).build_extractors()
-    # The new extractor was only built to validate the keywords and the checkpoint.
+    # If the caller passed a loaded extractor, use it. The one built above has then only validated the arguments.
     if isinstance(feature, Extractor):
         extractor = feature
         if getattr(extractor.settings, "pool", None) == "tokens":
@@ -614,7 +617,7 @@ def embed_text(
                 f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",
                 hints=['for the tokens of a text, pass the name and the model instead, with pool="tokens"'],
             )
-    guard = WriteGuard(checkpoint_inputs(extractor))
+    guard = WriteGuard(checkpoint_inputs(extractor))  # keeps `output` from overwriting a checkpoint
     if output is not None:
         guard.check(output)  # before the model is loaded
     embedder = TextEmbedder(extractor)
@@ -632,10 +635,11 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
         models = [models]
     # An `nn.Sequential` is iterable too, but is a single model. Unlike a list of models, it is callable.
     if isinstance(models, Iterable) and not isinstance(models, str) and not callable(models):
-        models, loaded = name_extractors(models)
+        models, loaded = name_extractors(models)  # replaces each extractor in the list with a name
     if models is not None:
         features, keywords = open_models(models, keywords)
     if features and loaded:
+        # The run inherits the `device`, `show_pred` and `recipe` with which the extractors were loaded.
         keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
     return Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
 

@@ -70,6 +70,7 @@ def _add_prefixes(instance: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _add_stream_attributes(cls: Any) -> None:
+    """Add the attribute and method names of earlier releases to the `Stream` class, for plug-ins that use them."""
     add_attribute_aliases(cls, STREAM_ATTRIBUTES)
     add_method_aliases(cls, {"at": "for_frame_rate"})
     cls.margin = property(lambda self: self.get_margin())

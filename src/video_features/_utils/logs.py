@@ -31,6 +31,7 @@ def get_record_message(record: logging.LogRecord) -> str:
     has_only_strings = template.count("%") == template.count("%s") == len(record.args)
     if not has_only_strings or not isinstance(record.args, tuple):
         return record.getMessage()
+    # Substitute the arguments by hand, because `%` would turn them into plain strings without hints.
     first, *literals = template.split("%s")
     pieces = [first]
     for argument, literal in zip(record.args, literals, strict=True):

@@ -57,10 +57,10 @@ class ReadAhead(Generic[T]):
             self._is_stopped = True
             self._items.clear()
             self._changed.notify_all()
-        if not self._is_started:
+        if not self._is_started:  # there is no thread that would complete `_ended`
             self._ended.set_result(None)
         wait([self._ended], STOP_TIMEOUT_SECONDS)
-        self._ended.add_done_callback(lambda _: release())
+        self._ended.add_done_callback(lambda _: release())  # runs at once if the thread has ended
 
     def _pop(self) -> T:
         with self._changed:
@@ -70,6 +70,7 @@ class ReadAhead(Generic[T]):
             return self._items.popleft()
 
     def _fill(self, iterator: Iterator[T]) -> None:
+        """In the background thread, move items into the bounded buffer. `_ended` receives the end or the error."""
         try:
             for item in iterator:
                 with self._changed:

@@ -155,6 +155,7 @@ class CutJob:
         video_root: str | os.PathLike[str] | None = None,
         precut: bool | None = None,
     ) -> None:
+        """Read the table, and plan one task per clip, grouped by source video. Nothing is written yet."""
         check_not_empty(Setting("output"), os.fspath(output))
         folder = parse_location(output)
         if not isinstance(folder, Path):
@@ -167,7 +168,7 @@ class CutJob:
         self._settings = settings
         self._overwrite, self._prune = overwrite, prune
         self.removed: list[Path] = []
-        self.num_unlisted = 0
+        self.num_unlisted = 0  # clips in the folder that the table no longer has
         if prune and not self.rows:
             raise SettingsError(
                 Message("the table has no rows, so {prune} would remove all clips in {}", folder),
@@ -178,7 +179,7 @@ class CutJob:
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
         for task in sort_by_archive(self._tasks, lambda task: task.video.path):
             self._by_source[task.source_key].append(task)
-        self._guard = WriteGuard(table, *self._by_source)
+        self._guard = WriteGuard(table, *self._by_source)  # keeps clips from overwriting the table or a source
 
     @property
     def num_sources(self) -> int:
@@ -189,10 +190,11 @@ class CutJob:
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), open_clip_folder(self.folder, self._guard) as folder:
             folder.follow_moved_sources({task.identity for task in self._tasks})
+            # Set each task's file name, given the source and time range of the clips that the folder already has.
             assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
             observer.ready(WORKER, "Cutting")
             try:
-                yield from self._unreadable.items()
+                yield from self._unreadable.items()  # rows that have already failed: invalid times or no source
                 for tasks in self._by_source.values():
                     yield from self._cut_source(tasks, folder, observer)
                 self._handle_unlisted(folder)
@@ -252,6 +254,7 @@ class CutJob:
                 pending.append(task)
                 del finished[task]
         for task, entry in finished.items():
+            # Mark the clip as checked by this release, and refresh its table columns, which may have been edited.
             folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
             yield from _report_file(task, "skipped", folder, entry)
         yield from self._cut_pending(pending, tasks[0].video.shown, folder, observer)
@@ -297,15 +300,15 @@ class CutJob:
         Raises OutputError if cutting would replace a file that must be kept.
         """
         entry = folder.clips.get(fold_name(task.name))
-        if entry is None:
+        if entry is None:  # no clip of this name has been cut
             # Fail before encoding if NAME.mp4 is taken. Other suffixes are checked when the clip is stored.
             if not self._settings.copy:
                 folder.check_writable(f"{task.name}.mp4")
             return None
-        inputs = self._describe_inputs(task)
+        current_inputs = self._describe_inputs(task)
         # Settings that were added after the clip was cut count as having their defaults.
-        stored = {**_describe_settings(CutSettings()), **entry.inputs}
-        changes = [name for name, value in inputs.items() if stored.get(name) != value]
+        stored_inputs = {**_describe_settings(CutSettings()), **entry.inputs}
+        changes = [name for name, value in current_inputs.items() if stored_inputs.get(name) != value]
         if entry.origin != task.origin:
             changes = ["source or time range"]
         if not changes:
@@ -337,16 +340,19 @@ class CutJob:
             return _report_problem(task, "failed", result)
         try:
             if isinstance(result, TooShort):
+                # The row now gets no file, so remove the clip that an earlier run cut for it.
                 if outdated := folder.clips.get(fold_name(task.name)):
                     folder.remove(outdated)
                 cause = f"{pluralize(result.frames, 'frame')} of {self._settings.frames}"
                 return _report_problem(task, "too short", SettingsError(cause))
-            content = {name: value for name, value in asdict(result).items() if name not in ("temporary", "suffix")}
+            clip_properties = {
+                name: value for name, value in asdict(result).items() if name not in ("temporary", "suffix")
+            }
             entry = FileEntry(
                 task.name + result.suffix,
                 origin=task.origin,
                 inputs={**self._describe_inputs(task), **REVISION},
-                content=content,
+                content=clip_properties,
                 rows=_list_columns(task),
             )
             return _report_file(task, "done", folder, folder.add(result.temporary, entry))
@@ -366,7 +372,10 @@ def _describe_settings(settings: CutSettings) -> dict[str, Any]:
 
 
 def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], Hint]) -> tuple[list[ClipTask], dict[int, Clip]]:
-    """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
+    """Return one task per clip to write, and {row index: failed outcome} for rows with invalid times or no source.
+
+    `suggest` returns the hint to show for the path of a missing file.
+    """
 
     @cache
     def identify_once(path: str) -> Identity | Exception:

@@ -85,7 +85,7 @@ def open_single_video(
     """
     fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
     segment = make_segment(start_seconds, end_seconds)
-    name = "array"
+    name = "array"  # the default name of frames in memory
     video_id = columns = None
     if isinstance(source, Video):
         if segment is not None and source.segment is not None:
@@ -116,7 +116,10 @@ def is_live_source(source: object) -> TypeGuard[FrameIterator | Pipe]:
 
 
 def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
-    """Raise MediaError if `source` holds several videos or none, like a list of paths or a folder of videos."""
+    """Raise MediaError if `source` holds several videos or none, like a list of paths or a folder of videos.
+
+    A folder of images is one video. `caller` is the public function to name in the message.
+    """
     second_argument = "feature" if caller == "open_video" else "extractor"
     hint = f"{caller} reads one video; for several, use video_features.extract(videos, {second_argument})"
     if isinstance(source, Iterator):
@@ -126,7 +129,7 @@ def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
         raise MediaError(f"expected an iterator of frames, found one of {found[0]}: {hint}")
     if isinstance(source, list | tuple | set | dict):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}: {hint}")
-    if not isinstance(source, str | os.PathLike):
+    if not isinstance(source, str | os.PathLike):  # a video in memory
         return
     try:
         with os.scandir(os.fspath(source)) as entries:

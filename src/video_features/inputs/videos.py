@@ -74,7 +74,7 @@ def iter_videos(
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
         items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
-        later_parts = set[str]()
+        later_parts = set[str]()  # the parts after the first of each split archive, which are not separate inputs
         for index, item in enumerate(items):
             videos = _expand_input(item, index, pattern, output_path, recursive)
             yield from _expand_archives(_drop_later_parts(videos, later_parts), pattern)
@@ -129,9 +129,11 @@ def _expand_input(
     if isinstance(item, str) and not item.strip():
         raise SettingsError(EMPTY_PATH_MESSAGE)
     location = os.fspath(item)
+    # A range such as `shard-{000..009}.tar`, unless a file has exactly this name.
     if "{" in location and BRACE_RANGE.search(location) and not source_or_member_exists(location):
         paths = _expand_brace_range(location)
         return [video for path in paths for video in _expand_input(path, index, pattern, output_path, recursive)]
+    # `scanned` lists the files of a folder or a glob, and is None for a single video.
     scanned = _scan_location(location, pattern, output_path, recursive)
     return [Video(item)] if scanned is None else list(map(_to_scanned_video, scanned))
 

@@ -272,8 +272,10 @@ class VideoReader:
                 raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
         displayed = np.searchsorted(starts, times, side="right") - 1
         displayed = np.maximum(displayed, 0)  # the first frame may appear a little late
+        # A time just before the next frame's start is probably that start, rounded down, so it selects the next frame.
         following = np.minimum(displayed + 1, len(starts) - 1)
-        tolerances = np.minimum(tolerances, MAX_TOLERANCE_FRAMES * (starts[following] - starts[displayed]))
+        frame_durations = starts[following] - starts[displayed]
+        tolerances = np.minimum(tolerances, MAX_TOLERANCE_FRAMES * frame_durations)
         return np.where(starts[following] - times <= tolerances, following, displayed)
 
     def _read_with_fallback(self, find_indices: Callable[[], Iterable[SupportsIndex]]) -> RGB:
@@ -285,6 +287,7 @@ class VideoReader:
         return self._read_frames(find_indices())
 
     def _read_frames(self, indices: Iterable[SupportsIndex]) -> RGB:
+        """Return the frames at `indices` as (N, H, W, 3). Each distinct frame is decoded once, in file order."""
         requested = [self._to_file_index(index) for index in indices]
         if not requested:
             return self.get_frames_at([0])[:0]  # an empty array with the right height and width
@@ -292,13 +295,13 @@ class VideoReader:
         for row, index in enumerate(requested):
             rows_by_index[index].append(row)
         wanted = sorted(rows_by_index)
-        what = pluralize(len(requested), "frame")
-        self._check_memory(what, len(requested) * self._count_declared_frame_bytes())
+        count_text = pluralize(len(requested), "frame")
+        self._check_memory(count_text, len(requested) * self._count_declared_frame_bytes())
         frames = None
         with closing(self._decode(wanted)) as decoded:
             for index, rgb in zip(wanted, decoded, strict=True):
-                if frames is None:
-                    self._check_memory(what, len(requested) * rgb.nbytes)
+                if frames is None:  # the first frame gives the real size, which may differ from the header's
+                    self._check_memory(count_text, len(requested) * rgb.nbytes)
                     frames = np.empty((len(requested), *rgb.shape), np.uint8)
                 if rgb.shape != frames.shape[1:]:
                     raise MediaError(
@@ -311,22 +314,26 @@ class VideoReader:
         return frames
 
     def _decode_all(self) -> Generator[RGB, None, None]:
-        """Yield each frame of the time range. If the packet index proves wrong, renumber the frames and continue."""
+        """Yield each frame of the time range.
+
+        Frames are numbered from the file's packets. If decoding contradicts these numbers, renumber the frames, and
+        resume after the frames that were already yielded.
+        """
         indices = self._indices
-        times = self._locator.times
-        count = 0
+        initial_times = self._locator.times
+        num_yielded = 0
         try:
             with closing(self._decode(indices)) as decoded:
                 for rgb in decoded:
                     yield rgb
-                    count += 1
+                    num_yielded += 1
         except FrameMismatchError as mismatch:
             # Skip the renumbering if another read, such as `get_frames_at` in the caller's loop, has already done it.
-            if self._locator.times is times:
+            if self._locator.times is initial_times:
                 self._renumber_frames(mismatch)
         else:
             return
-        yield from self._decode(self._indices[count:])
+        yield from self._decode(self._indices[num_yielded:])
 
     def _decode(self, wanted: Sequence[int]) -> Generator[RGB, None, None]:
         """Yield the frames of the file with these ascending indices."""

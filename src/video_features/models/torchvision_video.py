@@ -144,6 +144,7 @@ class TorchvisionVideo(ClipModel):
 
 @disk_cached("torchvision")
 def _inspect_weights(model_name: str) -> dict[str, Any]:
+    """Return torchvision's metadata about a model's pretrained weights as plain values, without downloading them."""
     from torchvision.models import get_model_builder
 
     weights = _get_weights_enum(model_name)

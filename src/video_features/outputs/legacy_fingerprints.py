@@ -64,6 +64,7 @@ class LegacyFingerprints:
             return self._digests
 
     def _read(self) -> dict[FileState, tuple[str, str | None]]:
+        """Return {(path, size, modification time): (partial hash, SHA-256)} from the output folder's log."""
         digests = {}
         content = b""
         if self._storage is not None:

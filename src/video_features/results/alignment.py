@@ -82,7 +82,7 @@ def align(
     _check_choice("missing", missing, get_args(Missing))
     named = _name_features(features)
     like = None if like is None else _resolve_like(named, like)
-    # These features are already on the grid. Resampling them would blur time steps that overlap each other.
+    # The names of the features that are already on the grid. Resampling would blur their overlapping time steps.
     on_grid = {like}
     if (step_seconds, steps, like) == (None, None, None):
         _check_same_steps(named)
@@ -99,7 +99,7 @@ def align(
     values = _resample_arrays(named, resamplers, kept_cells, method, missing)
 
     first = next(iter(named.values()))
-    arrays = LazyArrays.wrap(first.values).with_arrays(values)
+    arrays = LazyArrays.wrap(first.values).with_arrays(values)  # tensors if `first` has tensors
     arrays.aliases = _get_legacy_keys(named, values)
     grid_texts = None if like is None else named[like].texts
     return Features(
@@ -121,7 +121,11 @@ def _select_cells(
     start_seconds: Times,
     end_seconds: Times,
 ) -> npt.NDArray[np.intp]:
-    """Return the indices of the grid cells to keep. Raises SettingsError if an uncovered cell cannot be filled."""
+    """Return the indices of the cells (intervals of the common time grid) to keep.
+
+    A feature covers a cell if one of its time steps overlaps the cell. With `missing="drop"`, only the cells that all
+    features cover are kept. Otherwise all cells are kept, and SettingsError is raised if a gap cannot be filled.
+    """
     keep = np.ones(len(start_seconds), bool)
     for name, resampler in resamplers.items():
         if missing == "drop":
@@ -191,6 +195,7 @@ class _Resampler:
     """
 
     def __init__(self, features: Features, cell_starts: Times, cell_ends: Times, *, by_start: bool) -> None:
+        """Find the time steps of `features` that overlap each cell of the target grid. Times are in nanoseconds."""
         self._by_start = by_start
         starts, ends = to_nanosecond_ranges(features.start_seconds, features.end_seconds)
         self._order = np.argsort(starts, kind="stable")
@@ -198,6 +203,7 @@ class _Resampler:
         self._tolerance = MILLISECOND if _are_rounded(self._starts) else EDGE_TOLERANCE
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
         self._has_uneven_steps = has_uneven_steps(features.record.get("settings", {}))
+        # Steps may overlap, so their ends need not be sorted. Binary search uses their running maximum instead.
         self._latest_ends = np.maximum.accumulate(self._ends)
         # The steps before `first` end before the cell, and the steps from `stop` on start after it.
         self._first = np.searchsorted(self._latest_ends, cell_starts, "right")
@@ -207,10 +213,15 @@ class _Resampler:
     def resample(
         self, array: npt.NDArray[np.float32], cells: npt.NDArray[np.intp], method: Method, missing: Missing
     ) -> npt.NDArray[np.float32]:
-        """Reduce (N, …) embeddings to one embedding for each of the `cells`."""
+        """Reduce (N, …) embeddings to one embedding for each of the `cells`.
+
+        `cells` are indices of intervals in the target time grid. A cell that no time step overlaps stays NaN, unless
+        `missing` is "nearest".
+        """
         result = np.full((len(cells), *array.shape[1:]), np.nan, np.float32)
         for row, cell in enumerate(cells):
             start, end = self._cell_starts[cell], self._cell_ends[cell]
+            # The steps that overlap the cell, numbered by start time. `_order` maps these numbers to rows of `array`.
             steps = np.arange(self._first[cell], self._stop[cell])
             steps = steps[self._ends[steps] > start]
             if not len(steps):
@@ -218,9 +229,9 @@ class _Resampler:
                     result[row] = array[self._order[self._find_neighbor(cell)]]
             elif method == "nearest":
                 result[row] = array[self._order[self._find_nearest(steps, start, end)]]
-            elif self._by_start:
+            elif self._by_start:  # the plain mean of the steps that start in the cell
                 result[row] = array[self._order[self._find_starting(steps, start, end)]].mean(axis=0, dtype=np.float64)
-            else:
+            else:  # the mean, weighted by overlap
                 overlaps = np.minimum(self._ends[steps], end) - np.maximum(self._starts[steps], start)
                 result[row] = np.einsum("n,n...->...", overlaps / overlaps.sum(), array[self._order[steps]])
         return result
@@ -356,13 +367,13 @@ def _make_regular_grid(named: dict[str, Features], step_seconds: float | None) -
     )
     if not len(starts):
         return np.zeros(0), np.zeros(0), 1 / step
-    first = max(0, starts.min())  # audio may begin a few milliseconds before 0 s, which gets no cell of its own
-    last = ends.max()
-    first_cell = first / NANOSECONDS // step - 1  # one spare cell at each end guards against rounding errors
-    last_cell = last / NANOSECONDS // step + 1
+    start_ns = max(0, starts.min())  # audio may begin a few milliseconds before 0 s, which gets no cell of its own
+    end_ns = ends.max()
+    first_cell = start_ns / NANOSECONDS // step - 1  # one spare cell at each end guards against rounding errors
+    last_cell = end_ns / NANOSECONDS // step + 1
     indices = np.arange(first_cell, last_cell + 2)  # n cells have n + 1 edges
     edges = np.rint(indices * step * NANOSECONDS)
-    is_used = (edges[1:] > first) & (edges[:-1] < last)
+    is_used = (edges[1:] > start_ns) & (edges[:-1] < end_ns)
     return edges[:-1][is_used] / NANOSECONDS, edges[1:][is_used] / NANOSECONDS, 1 / step
 
 

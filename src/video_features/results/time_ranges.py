@@ -122,14 +122,16 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     appear several times. A range that is too short to contain a step's midpoint gets the step that overlaps it most.
     Shots do not get this fallback for keyframes or `quality`, because that step's frame would be from another shot.
     """
-    if ranges.steps_of is features:
+    if ranges.steps_of is features:  # range k is exactly step k
         return _identity_lookup(len(features))
     settings = features.record.get("settings", {})
     are_keyframes = bool(settings.get("keyframes")) and not settings.get("per")
     steps = np.arange(len(features))
     starts, ends = _get_times(features)
-    if not are_keyframes and (settings.get("per") or has_uneven_steps(settings)):
+    summarizes_many_frames = not are_keyframes and (settings.get("per") or has_uneven_steps(settings))
+    if summarizes_many_frames:
         steps, starts, ends = _divide_into_seconds(starts, ends)
+    # A step belongs to the range that contains its frame, which is at the step's start or at its midpoint.
     times = starts.clip(0) + KEYFRAME_MARGIN if starts_with_frame(settings) else (starts + ends) / 2
     lookup = _find_by_time(steps, times, ends - starts, ranges)
     if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
@@ -143,11 +145,12 @@ def _fill_empty_ranges(lookup: StepLookup, ranges: TimeRanges, times: Times, sta
     `starts` and `ends` bound the steps, and `lookup` has sorted the steps by their `times`. All are in nanoseconds.
     """
     range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
+    # Range r covers the sorted steps `firsts[r]:stops[r]`.
     firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
     order = np.argsort(times, kind="stable")
     for empty in np.flatnonzero(firsts == stops):
         before = max(0, firsts[empty] - 1)
-        neighbors = order[before : firsts[empty] + 1]
+        neighbors = order[before : firsts[empty] + 1]  # the steps just before and just after the range
         overlaps = np.minimum(ends[neighbors], range_ends[empty]) - np.maximum(starts[neighbors], range_starts[empty])
         if overlaps.max(initial=0) > 0:
             firsts[empty] = before + overlaps.argmax()

@@ -150,11 +150,12 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
     """Copy one output into the sink, unless the sink already has it. An error becomes a failed outcome."""
     location = output.source
     try:
+        # Compare with what the sink already has under this name. A conflict is returned as `action.error`.
         action = decide_by_name(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)
         if action.error is not None:
             raise action.error
         reason = "already converted"
-        if action.verb is Verb.UPDATE:
+        if action.verb is Verb.UPDATE:  # the copy exists, but its metadata about the video is outdated
             if action.match is not SourceMatch.SAME:
                 reason += "; updated the path and the modification time of the video"
             sink.update_source(output.name, metadata.provenance, metadata.source)
@@ -166,7 +167,7 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
         features = output.load(verify=True)
         if isinstance(sink, DatasetSink):
             step_shapes = [
-                None if is_flow(shape, metadata.provenance.settings) else shape[1:]
+                None if is_flow(shape, metadata.provenance.settings) else shape[1:]  # flow has the video's size
                 for shape in features.shapes.values()
             ]
             sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles(), has_texts=features.texts is not None)

@@ -38,15 +38,15 @@ class RunCounter:
     """
 
     def __init__(self, videos: int | None, features: int, began: float, root: Location | None) -> None:
-        self._total = None if videos is None else videos * features
+        self._total = None if videos is None else videos * features  # the expected number of outcomes
         self._num_features = features
         self._began = began
         self._root = root
         self.statuses: Counter[str] = Counter()
-        self._failures: Counter[str] = Counter()
-        self._examples: dict[str, str] = {}
-        self._changes: Counter[str] = Counter()  # videos, not outcomes
-        self._latest_change = ""
+        self._failures: Counter[str] = Counter()  # by cause
+        self._examples: dict[str, str] = {}  # one failed video for each cause
+        self._changes: Counter[str] = Counter()  # the number of videos that are new, moved, changed and so on
+        self._latest_change = ""  # the change already counted for the current video
         self._num_steps = 0
         self._video_seconds = 0.0
         # The seconds already counted for the current video. If its features report different lengths, the longest
@@ -54,7 +54,11 @@ class RunCounter:
         self._latest_seconds = 0.0
 
     def add(self, outcome: Outcome) -> None:
-        """Count an outcome. A video's outcomes arrive consecutively, and its duration and change count only once."""
+        """Count the outcome of one feature of one video.
+
+        A video's outcomes arrive consecutively. Its duration and its change ("new", "moved" or "changed") count only
+        once, so `_latest_seconds` and `_latest_change` hold what was already counted for the current video.
+        """
         is_next_video = self.statuses.total() % self._num_features == 0
         if is_next_video:
             self._latest_seconds = 0.0
@@ -143,6 +147,7 @@ class RunCounter:
             yield f"{counts}: nothing new{where}"
         else:
             yield counts
+        # List how many videos are new, moved or changed, except in a first run, where all are new.
         is_first_run = self._changes.total() == self._changes["new"] and not self.statuses["skipped"]
         if self._root is not None and self._changes.total() and not is_first_run:
             yield describe_changes(self._changes)

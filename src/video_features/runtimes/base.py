@@ -40,14 +40,14 @@ def building_models(*, fixes_cores: bool = True) -> Iterator[None]:
     """Isolate model construction from the caller's PyTorch state.
 
     Within the block, autocast is off and `limit_torch_threads` applies. Afterward, the random state is restored,
-    because initializing layers consumes random numbers.
+    because initializing layers consumes random numbers. With `fixes_cores=False`, the thread count stays as it is.
     """
     torch = sys.modules.get("torch")
     if torch is None or not hasattr(torch, "get_rng_state"):  # another thread may have only begun to import it
         yield
         return
     with torch.random.fork_rng(devices=[]), limit_torch_threads(fixes_cores=fixes_cores), ExitStack() as stack:
-        for device_type in ("cpu", "cuda", "mps"):  # the caller's autocast must not affect the model or its signature
+        for device_type in ("cpu", "cuda", "mps"):  # the caller's autocast must not affect the model
             if torch.amp.is_autocast_available(device_type) and torch.is_autocast_enabled(device_type):
                 stack.enter_context(torch.autocast(device_type, enabled=False))
         yield

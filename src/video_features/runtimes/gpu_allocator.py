@@ -41,29 +41,30 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     allocations fail too late in two cases. If several `processes` share the GPU, one process would starve the others.
     On Windows and WSL, the driver first spills into system RAM, which is many times slower.
     """
+    # A program that only imports this package keeps its own allocator settings.
     if device.type != "cuda" or not is_own_process() or device in _configured:
         return
     import torch
 
     _configured.add(device)
-    total = get_total_bytes(device)
-    if not total:
+    total_bytes = get_total_bytes(device)
+    if not total_bytes:
         return  # an unusable GPU is reported when a model is loaded
     user_options = "".join(os.environ.get(name, "") for name in OPTION_VARIABLES)
     if not user_options:
         _set_options(DEFAULT_OPTIONS)
-    if "per_process_memory_fraction" in user_options:
+    if "per_process_memory_fraction" in user_options:  # the user has set a limit
         return
     if processes > 1:
         # Guarantee a minimum: a restarted worker sees little free memory, because the other workers are running.
-        min_bytes = min(BYTES_PER_PROCESS, total / processes)
+        min_bytes = min(BYTES_PER_PROCESS, total_bytes / processes)
     elif _driver_spills():
-        min_bytes = min(MIN_FREE_BYTES, total)
+        min_bytes = min(MIN_FREE_BYTES, total_bytes)
     else:
         return
     limit = USABLE_GPU_FRACTION * max(get_free_bytes(device) / processes, min_bytes)
     log.debug("Limiting this process, one of %d on %s, to %s", processes, device, format_gigabytes(limit))
-    torch.cuda.set_per_process_memory_fraction(limit / total, device.index)
+    torch.cuda.set_per_process_memory_fraction(limit / total_bytes, device.index)
     if processes == 1:
         _limited_against_spilling.add(device)
 

@@ -88,7 +88,7 @@ class OpenVinoCache:
 
     @contextmanager
     def lock_conversion(self, shape: str, model_name: str) -> Iterator[None]:
-        """Hold a lock across processes while converting a shape, or wait for the process that holds the lock.
+        """Let only one process convert a model to OpenVINO for this input shape, while the others wait.
 
         A process that had to wait runs the block without the lock. Normally it finds the model in the cache by then. If
         caching has failed, all waiting processes convert in parallel instead of one after another.

@@ -56,7 +56,11 @@ def find_advice(name: str, settings: Collection[str], further: Advice) -> Messag
 
 
 def unknown_setting_message(owner: str, name: str, known: Collection[str], further: Advice, *, see: str) -> str:
-    """Return the error message for an unknown keyword or config key, with a suggestion from `known` if possible."""
+    """Return the error message for an unknown keyword or config key, with a suggestion from `known` if possible.
+
+    `owner` names what the setting was given to, such as a feature. `further` maps commonly mistaken names to hints, in
+    addition to `USUAL_NAMES`. `see` is a command that lists the settings, or "".
+    """
     if name in ALIASES:  # `Setting` shows the name as the user wrote it: `fps` or `extraction_fps`
         cause = Message("unknown setting of {} '{}'", owner, Setting(name))
     else:
@@ -69,7 +73,7 @@ def unknown_setting_message(owner: str, name: str, known: Collection[str], furth
         if see:
             alternatives.append(f"see `{see}`")
         return Message("{}", cause, hints=[either(*alternatives)])
-    close = find_close_names(name, list(known))
-    if close:
-        return Message("{}: did you mean {}?", cause, join_messages(" or ", map(Setting, close)))
+    similar_names = find_close_names(name, list(known))
+    if similar_names:
+        return Message("{}: did you mean {}?", cause, join_messages(" or ", map(Setting, similar_names)))
     return unknown_name_message(f"setting of {owner}", name, known, see=see)

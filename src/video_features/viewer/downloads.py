@@ -51,6 +51,6 @@ def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
                     archive.write(path, path.name.encode(errors="replace").decode())  # ZIP names must be UTF-8
             if failures:
                 archive.writestr(FAILURES_FILE, "".join(f"{reason}\n" for reason in failures))
-        on_error.pop_all()
+        on_error.pop_all()  # success: leave the file open for the caller
     file.seek(0)
     return file, len(failures)

@@ -46,11 +46,12 @@ def export_viewer(
     """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
-    Each of the `segments` files adds a lane. Raises OutputError if `output` has other files of the same names.
+    A lane is a track on the viewer's timeline, and each of the `segments` files adds one.
+    Raises OutputError if `output` has other files of the same names.
     """
     api = ViewerApi(FolderContents(folder), segments)
     video = _find_video(api.contents, name)
-    media_type = get_browser_media_type(video.path) if video.path else None
+    media_type = get_browser_media_type(video.path) if video.path else None  # None unless browsers can play it
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
     assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
     target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
@@ -61,6 +62,7 @@ def export_viewer(
 
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
+    # "playing" is what the viewer plays: "original", "preview" (transcoded), or "" if the video is unavailable.
     if details["playing"] and _write_filmstrip(video, target):
         responses[f"strips/{video.id}.jpg"] = STRIP_FILE
     if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
@@ -121,7 +123,7 @@ def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy
                 shutil.copyfile(video.path, temporary)
             else:
                 write_preview(video.location, temporary)
-    except OutputError:
+    except OutputError:  # a write error fails the export, unlike an unreadable video
         raise
     except VideoFeaturesError as error:
         log.warning("The viewer is exported without its video: %s", error)
@@ -134,18 +136,19 @@ def _is_exported(storage: Storage, name: str) -> bool:
 
     `index.html` and `saved.js` are recognized by their content. Any other file must be referenced by one of the two.
     """
-    if name == RESPONSES_FILE:
+    if name == RESPONSES_FILE:  # saved.js
         return storage.read(name, len(RESPONSES_PREFIX)) == RESPONSES_PREFIX.encode()
     if not _is_exported(storage, RESPONSES_FILE):
         return False
     if name in MEDIA_FILES:
-        pattern = rf'"(media/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'
+        pattern = rf'"(media/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'  # an entry "URL": "file name"
         return re.search(pattern.encode(), storage.read(RESPONSES_FILE)) is not None
     page = storage.read(PAGE_FILE)
     return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)
 
 
 def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
+    """Return the video that `name` matches or, without a name, the only video. Raises SettingsError otherwise."""
     videos = [video for video in contents.videos.values() if video.features]
     matches = videos
     if name is not None:

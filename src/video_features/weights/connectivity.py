@@ -79,12 +79,15 @@ def _resolve(host: str, port: int, pauses: tuple[float, ...]) -> list[Any]:
 
 
 def _connect(host: str, port: int, label: str, pauses: tuple[float, ...]) -> OSError | None:
-    """Return None as soon as one of the host's addresses accepts a connection, or else the error."""
+    """Return None as soon as one of the host's addresses accepts a connection, or else the error.
+
+    `label` names the host in messages. `pauses` are the seconds to wait before each retry of the DNS lookup.
+    """
     try:
-        addresses = {entry[4] for entry in _resolve(host, port, pauses)}
+        addresses = {entry[4] for entry in _resolve(host, port, pauses)}  # the sockaddr of each `getaddrinfo` entry
     except (OSError, UnicodeError) as error:
         return OSError(f"no network: {label} cannot be found ({getattr(error, 'strerror', None) or error})")
-    results = Results()
+    results = Results()  # a queue, into which each thread puts its error, or None for success
     for address in addresses:  # in parallel, because often only one of IPv4 and IPv6 works
         Thread(target=_open, args=(str(address[0]), port, results), daemon=True).start()
     failures = []

@@ -137,13 +137,14 @@ def find_duplicates_in(
     check_same_embedding_space(feature_set)
     is_default_key = key is None
     key = feature_set.resolve_key(key)
-    others = against.videos if against else ()
+    against_videos = against.videos if against else ()
     warnings = check_comparable_sets(feature_set, against, key) if against else []
     if is_default_key:
         warnings += describe_default_key(feature_set.videos[0], key)
-    ranks = _rank_by_folder(feature_set.videos, prefer)
+    ranks = _rank_by_folder(feature_set.videos, prefer)  # decides which of two copies is kept
+    # Embeddings of solid colors or silence would match across unrelated videos, so they are left out.
     blanks = _get_blank_embeddings(feature_set, key, warnings, with_flat=with_flat)
-    both = replace(feature_set, videos=[*feature_set.videos, *others])
+    both = replace(feature_set, videos=[*feature_set.videos, *against_videos])
     vectors, videos = store_embeddings(both, key, blanks, progress=progress, ranks=ranks)
     warnings += both.describe_unmeasured(key)
     warnings += _describe_omissions(feature_set, against, videos)
@@ -151,13 +152,13 @@ def find_duplicates_in(
     if by_shot:
         videos = [shot for video in videos for shot in split_into_shots(video)]
 
-    lowest = min(SAMPLE_THRESHOLDS) if threshold is None else threshold
+    lowest_threshold = min(SAMPLE_THRESHOLDS) if threshold is None else threshold
     matcher: DuplicateMatcher
     if against:
-        matcher = CrossSetMatcher(vectors, videos, share, lowest, others, progress=progress)
+        matcher = CrossSetMatcher(vectors, videos, share, lowest_threshold, against_videos, progress=progress)
     else:
-        matcher = DuplicateMatcher(vectors, videos, share, lowest, progress=progress)
-    if threshold is None:
+        matcher = DuplicateMatcher(vectors, videos, share, lowest_threshold, progress=progress)
+    if threshold is None:  # only collect sample pairs at several thresholds, to help the user choose
         matches = []
         samples = list(_iter_threshold_samples(matcher, videos))
     else:
@@ -173,7 +174,7 @@ def find_duplicates_in(
         flat_rows=num_embeddings - len(vectors),
         products=matcher.neighbors.products,
         warnings=tuple(warnings),
-        videos=(len(feature_set.videos), len(others)),
+        videos=(len(feature_set.videos), len(against_videos)),
         shots=sum(video.num_steps for video in feature_set.videos) if by_shot else None,
     )
 
@@ -232,9 +233,10 @@ def _open_sets(
     other_index = load_index(against).without_stray_arrays()
     against_sets = other_index.select_embeddings(feature)
     other_index.warn_about_missing()
-    return get_single_feature_set(checked_sets, among=against_sets), get_single_feature_set(
-        against_sets, among=checked_sets
-    )
+    # If a folder has several models, prefer the model that both folders have.
+    checked_set = get_single_feature_set(checked_sets, among=against_sets)
+    against_set = get_single_feature_set(against_sets, among=checked_sets)
+    return checked_set, against_set
 
 
 def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos: list[StoredVideo]) -> Iterator[str]:
@@ -262,7 +264,7 @@ def _to_pairs(matches: Sequence[Match], videos: Sequence[StoredVideo]) -> tuple[
         return videos[video].output.source or videos[video].output.name, start, end
 
     pairs = []
-    groups: dict[int, int] = {}  # by original
+    groups: dict[int, int] = {}  # {index of an original: group number, counting from 0}
     for match in sorted(matches, key=lambda match: match.original):
         group = groups.setdefault(match.original, len(groups))
         duplicate = locate(match.video, match.span)
@@ -295,19 +297,20 @@ def _is_below(root: Location, path: str) -> bool:
 
 def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo]) -> Iterator[Video]:
     """Yield the videos that are not duplicates. A video with duplicate shots is replaced by its other shots."""
-    dropped: dict[SavedOutput, set[tuple[float, ...]]] = defaultdict(set)
+    dropped_ranges: dict[SavedOutput, set[tuple[float, ...]]] = defaultdict(set)
     for duplicate in duplicates:
-        dropped[duplicate.output].add(tuple(duplicate.times[0]))
+        dropped_ranges[duplicate.output].add(tuple(duplicate.times[0]))  # for a shot, its (start, end)
     by_shot = any(duplicate.is_shot for duplicate in duplicates)
     for output in videos:
         entry = _to_list_entry(output)
-        if output not in dropped:
+        if output not in dropped_ranges:
             yield entry
         elif by_shot:
             features = output.load()
             for start, end in zip(features.start_seconds.tolist(), features.end_seconds.tolist(), strict=True):
-                if (start, end) not in dropped[output]:
+                if (start, end) not in dropped_ranges[output]:
                     shot = Video(entry.source, round(start, 6), round(end, 6))
+                    # Add the time range to an explicit ID, so that the shots get distinct names.
                     yield replace(shot, id=shot.named(entry.id)) if entry.id else shot
 
 

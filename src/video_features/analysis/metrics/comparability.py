@@ -50,22 +50,25 @@ class SetMetadata:
 
     @classmethod
     def from_feature_set(cls, feature_set: FeatureSet, requested_key: str | None) -> SetMetadata:
+        """Summarize how a set's videos were extracted. `requested_key` names the array to compare, if given."""
         key = feature_set.resolve_key(requested_key)
         sidecars = [video.metadata for video in feature_set.drop_unmeasured(key).videos]
-        distinct: dict[str, Provenance] = {}
-        circumstances: dict[str, dict[str, int]] = {}
+        provenances: dict[str, Provenance] = {}
+        circumstances: dict[str, dict[str, int]] = {}  # video counts, such as {"frame rate": {"25 fps": 2048}}
         for sidecar in sidecars:
             configuration = sorted(sidecar.provenance.get_compared_settings().items()), sidecar.provenance.revision
-            distinct[str(configuration)] = sidecar.provenance
+            provenances[str(configuration)] = sidecar.provenance
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
         location = display_location(feature_set.root)
-        has_metadata = all(provenance.weights for provenance in distinct.values())
+        has_metadata = all(provenance.weights for provenance in provenances.values())
         remarks = list(_iter_remarks(feature_set, key, is_default_key=requested_key is None, has_metadata=has_metadata))
         durations = [sidecar.source.length_seconds for sidecar in sidecars if sidecar.source.length_seconds]
-        seconds = median(durations) if durations else None
+        median_seconds = median(durations) if durations else None
         dim = feature_set.get_embedding_dim(key)
-        return cls(location, list(distinct.values()), key, dim, len(sidecars), circumstances, seconds, remarks)
+        return cls(
+            location, list(provenances.values()), key, dim, len(sidecars), circumstances, median_seconds, remarks
+        )
 
     @property
     def is_audio(self) -> bool:
@@ -73,7 +76,11 @@ class SetMetadata:
 
 
 def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, has_metadata: bool) -> Iterator[str]:
-    """Yield the warnings about a single set."""
+    """Yield the warnings about one of the compared sets of videos.
+
+    `key` names the compared array, and `is_default_key` means that the user did not choose it. `has_metadata` is
+    whether all outputs record their model's weights.
+    """
     location = display_location(feature_set.root)
     shapes = feature_set.videos[0].metadata.shapes
     if missing := feature_set.count_missing():
@@ -108,7 +115,7 @@ def check_comparable(sets: Sequence[SetMetadata], force: bool) -> tuple[str, ...
     """Raise SettingsError if the sets were extracted differently. Return the mismatches that `force` overrides."""
     mismatches = _find_mismatches(sets)
     first, last = sets[0], sets[-1]
-    can_force = first.width == last.width
+    can_force = first.width == last.width  # embeddings of different dimensions can never be compared
     if not can_force:
         mismatches.append(f"dimension: {first.width} in {first.location}, {last.width} in {last.location}")
     if mismatches and not (force and can_force):
@@ -124,15 +131,18 @@ def check_comparable(sets: Sequence[SetMetadata], force: bool) -> tuple[str, ...
 
 def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
     """Describe the differences, within and between sets, that change the embeddings."""
-    (first_set, first), *others = ((metadata, provenance) for metadata in sets for provenance in metadata.made_by)
+    # A set may have been extracted with several configurations. Compare each configuration with the very first.
+    configurations = ((metadata, provenance) for metadata in sets for provenance in metadata.made_by)
+    (first_set, first), *others = configurations
     mismatches: dict[str, str] = {}
     for other_set, other in others:
-        left, right = _decisive_settings(first, first_set.key), _decisive_settings(other, other_set.key)
-        for name in _select_comparable_settings(first, other, list(left | right)):
-            if left.get(name) != right.get(name):
+        first_settings = _decisive_settings(first, first_set.key)
+        other_settings = _decisive_settings(other, other_set.key)
+        for name in _select_comparable_settings(first, other, list(first_settings | other_settings)):
+            if first_settings.get(name) != other_settings.get(name):
                 max_length = SHOWN_HASH_DIGITS if "weights" in name else None
-                first_value = str(left.get(name, "the default"))[:max_length]
-                other_value = str(right.get(name, "the default"))[:max_length]
+                first_value = str(first_settings.get(name, "the default"))[:max_length]
+                other_value = str(other_settings.get(name, "the default"))[:max_length]
                 where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
                 mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
@@ -159,7 +169,8 @@ def _decisive_settings(provenance: Provenance, key: str) -> dict[str, Any]:
 def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) -> Standard | None:
     """Return the published metric, such as FVD, whose embeddings the sets resemble, or None.
 
-    The result lists every way in which a set deviates from that metric's definition.
+    The result lists every way in which a set deviates from that metric's definition. `forced` holds the mismatches
+    between the sets that the user has overridden with `force`.
     """
     deviations = ["the sets were extracted differently"] if forced else []
     standard = None

@@ -54,10 +54,10 @@ class UnbiasedMmd(Metric):
             total = 0.0
             for rows in block_slices(x):
                 values = self.kernel(x[rows], y)
-                diagonal = values[:, rows].trace() if a is b else 0
+                diagonal = values[:, rows].trace() if a is b else 0  # each embedding paired with itself
                 total += values.sum() - diagonal
-            partners = len(y) - 1 if a is b else len(y)
-            self._sums[pair] = total, len(x) * partners
+            pairs_per_embedding = len(y) - 1 if a is b else len(y)
+            self._sums[pair] = total, len(x) * pairs_per_embedding
         return self._sums[pair]
 
 
@@ -85,13 +85,13 @@ class KernelAudioDistance(UnbiasedMmd):
     def _squared_bandwidth(self) -> float:
         """The median squared distance between two generated embeddings."""
         x = concat_samples(self.context.generated)
-        x = x[sample_evenly(len(x), MAX_BANDWIDTH_SAMPLES)] - x.mean(axis=0)
+        x = x[sample_evenly(len(x), MAX_BANDWIDTH_SAMPLES)] - x.mean(axis=0)  # subsample and center
         pairwise = np.empty(len(x) * (len(x) - 1) // 2, np.float32)  # the lower triangle of the distance matrix
-        end = 0
+        num_filled = 0
         for rows in block_slices(x):
             for index, distances in enumerate(squared_distances(x[rows], x[: rows.stop]), rows.start):
-                pairwise[end : end + index] = distances[:index]
-                end += index
+                pairwise[num_filled : num_filled + index] = distances[:index]
+                num_filled += index
         middle = (len(pairwise) - 1) // 2  # the lower median, like torch.median
         pairwise.partition(middle)
         return float(pairwise[middle])

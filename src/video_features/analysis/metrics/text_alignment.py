@@ -38,6 +38,7 @@ class ClapScore(PerVideoMetric):
     bounds = (-1, 1)
 
     def __init__(self, context: MetricContext) -> None:
+        """Embed each distinct text once, with the text encoder of the model that embedded the videos."""
         super().__init__(context)
         provenance = context.provenance
         texts = sorted(set(context.texts.values()))
@@ -82,10 +83,11 @@ def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutpu
     matches = index.match_all(name for name, text in texts.items() if text.strip())
 
     def get_specificity(name: str) -> tuple[bool, bool, int, int]:
+        # A foreign name is a path that shares only its last components with the video's path.
         return matches[name].is_exact, not matches[name].is_foreign, len(split_path(name)), len(name)
 
     matched = {}
-    for name in sorted(matches, key=get_specificity):
+    for name in sorted(matches, key=get_specificity):  # more specific names come later, and overwrite
         for video in matches[name].videos:
             matched.update(dict.fromkeys(video.outputs.values(), texts[name]))
     return matched

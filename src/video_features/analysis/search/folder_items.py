@@ -48,18 +48,20 @@ class EmbeddingSpace:
 
     @classmethod
     def from_output(cls, output: SavedOutput, searched_key: str) -> EmbeddingSpace:
+        """Describe the embedding space of the array or layer `searched_key` of an output."""
         metadata = output.metadata
         provenance = metadata.provenance
         dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
         settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
-        hashes = provenance.get_compared_weights()
+        weight_hashes = provenance.get_compared_weights()
         shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
         if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged
             shapes = [searched_key, dim]
-        key = json.dumps([provenance.feature, settings, hashes, shapes], sort_keys=True)
+        # Embeddings can be compared only if their spaces have the same key.
+        space_key = json.dumps([provenance.feature, settings, weight_hashes, shapes], sort_keys=True)
         is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings)
-        is_first = searched_key == next(iter(metadata.shapes))
-        return cls(key, dim, is_searchable, "" if is_first else searched_key)
+        is_first_array = searched_key == next(iter(metadata.shapes))
+        return cls(space_key, dim, is_searchable, "" if is_first_array else searched_key)
 
 
 @dataclass(eq=False)
@@ -140,6 +142,7 @@ class FeatureItem:
         step lasts until the next kept frame, so the embedded frame is at the step's start.
         """
         settings = self.metadata.provenance.settings if self.metadata else {}
+        # Shrink the step to the interval from which its frame was sampled, and then take the middle.
         if starts_with_frame(settings):
             end = start
         elif settings.get("min_change") and not settings.get("per"):
@@ -265,21 +268,22 @@ class FolderItems:
         return self.videos[key]
 
     def _add(self, output: SavedOutput, video: VideoItem, is_chosen: bool) -> None:
-        space = self.get_space(output)
-        saved = FeatureItem(
-            get_index_key(output, space.array_key),
+        """Wrap an output in a `FeatureItem`, and register it with this folder and with its video."""
+        embedding_space = self.get_space(output)
+        item = FeatureItem(
+            get_index_key(output, embedding_space.array_key),
             output,
             output.stored_metadata,
             video,
-            space.key,
-            space.dim,
-            space.is_searchable,
+            embedding_space.key,
+            embedding_space.dim,
+            embedding_space.is_searchable,
             is_chosen,
-            space.array_key,
+            embedding_space.array_key,
         )
-        self.features.append(saved)
-        self._by_position[self.index.listing.get_position(output)] = saved
-        video.features.append(saved)
+        self.features.append(item)
+        self._by_position[self.index.listing.get_position(output)] = item
+        video.features.append(item)
 
     def get_space(self, output: SavedOutput) -> EmbeddingSpace:
         entry = output.entry

@@ -62,13 +62,15 @@ def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterato
 
     A video has several outputs if, for example, overlapping time ranges were extracted separately.
     """
-    listed: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
+    yielded_by_video: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
     for saved, hit in hits:
         # The file size distinguishes different videos that were extracted from the same path.
         size_bytes = saved.metadata.source.size_bytes if saved.metadata else None
-        by_output = listed.setdefault((hit.video, size_bytes), {})
-        earlier = (other for output, others in by_output.items() if output is not saved for other in others)
-        if not any(_are_overlapping(hit, other) for other in earlier):
+        by_output = yielded_by_video.setdefault((hit.video, size_bytes), {})
+        hits_of_other_outputs = (
+            other for output, others in by_output.items() if output is not saved for other in others
+        )
+        if not any(_are_overlapping(hit, other) for other in hits_of_other_outputs):
             by_output.setdefault(saved, []).append(hit)
             yield hit
 
@@ -111,15 +113,22 @@ def _iter_best_first(
 
 
 def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) -> Iterator[SearchHit]:
-    """Yield the hits in one output, best first."""
+    """Yield the hits in one output, best first.
+
+    `direction` is the query embedding. With `merge`, a hit is the time range around a peak of the scores. Otherwise,
+    each time step is a hit.
+    """
     try:
         scored = ScoredSteps.compute(output.item.select_searched(output.item.output.load()), direction)
     except OutputError as error:  # deleted or rewritten since it was listed
         log.warning("not searched: %s", error)
         return
     scores, starts, ends = scored.scores, scored.starts, scored.ends
-    for step, start, end in scored.iter_moments() if merge else scored.iter_steps():
-        best = output.item.get_frame_seconds(float(starts[step]), float(ends[step]))
+    hit_ranges = scored.iter_moments() if merge else scored.iter_steps()
+    for step, start, end in hit_ranges:
+        best_frame_seconds = output.item.get_frame_seconds(float(starts[step]), float(ends[step]))
         video = output.item.video
         end = float(video.limit_end(start, end))
-        yield SearchHit(video, float(start), end, best, float(scores[step]), embedding=output.vector(step))
+        yield SearchHit(
+            video, float(start), end, best_frame_seconds, float(scores[step]), embedding=output.vector(step)
+        )

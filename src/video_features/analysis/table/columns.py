@@ -71,18 +71,20 @@ class QualityColumns:
         return dict.fromkeys(MEASURE_UNITS, float)
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        """Return {quality measure: its mean in each time range}, or {} if the video has no `quality` output."""
         features = video.get(QUALITY)
         if features is None:
             return {}
         lookup = find_steps(features, ranges)
         # A range often borders on a jump cut or a dissolve, which `quality` mistakes for motion: skip the edge steps.
+        # If `steps_of` is set, the ranges are themselves single time steps, and nothing is skipped.
         interior = lookup.without_edges() if ranges.steps_of is None else lookup
         cells: Cells = {}
         for name, values in features.measures.items():
-            if name == "loudness":
+            if name == "loudness":  # in decibels, so average the power
                 power = 10 ** (values.astype(np.float64) / 10)
                 cells[name] = _to_cells(10 * np.log10(lookup.mean(power)), LOUDNESS_DECIMALS)
-            elif name in PAIRWISE_MEASURES:
+            elif name in PAIRWISE_MEASURES:  # measured between two frames
                 cells[name] = _to_cells(interior.mean(values))
             else:
                 cells[name] = _to_cells(lookup.mean(values))
@@ -133,21 +135,25 @@ def _average_measured(numbers: npt.NDArray[Any], weights: npt.NDArray[np.float64
 
 
 def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator[NumberColumns]:
-    """Yield the columns of each user's model. A column is named after its key, or `FEATURE_KEY` if that is taken."""
+    """Yield the table columns for the numbers, such as scores, that each user-defined model has saved.
+
+    A column is named after its array's key. If that name is taken, the feature name is prepended, as in
+    `mymodel_score`.
+    """
     taken = {name.lower() for name in (*other_columns, *LIST_COLUMNS)}
-    for label, outputs in run.by_label.items():
-        if not outputs[0].metadata.is_from_own_model or label in NON_EMBEDDING_FEATURES:
+    for model_label, outputs in run.by_label.items():
+        if not outputs[0].metadata.is_from_own_model or model_label in NON_EMBEDDING_FEATURES:
             continue
         keys_by_column = {}
-        for key in _list_number_keys(label, outputs):
+        for key in _list_number_keys(model_label, outputs):
             column = key
             while column.lower() in taken:
                 column = f"{outputs[0].feature}_{column}"
             taken.add(column.lower())
             keys_by_column[column] = key
         if keys_by_column:
-            run.warn_if_incomplete(label, "their numbers are empty")
-            yield NumberColumns(label, keys_by_column)
+            run.warn_if_incomplete(model_label, "their numbers are empty")
+            yield NumberColumns(model_label, keys_by_column)
 
 
 def _list_number_keys(label: str, outputs: Sequence[SavedOutput]) -> list[str]:
@@ -174,19 +180,26 @@ class PredictionColumns:
         self.types = {f"{prefix}prediction": str, f"{prefix}probability": float}
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        """Return two columns: the most probable class of each time range, and its probability.
+
+        Probabilities are averaged over the range's time steps, weighted by duration, and over the model's streams, such
+        as I3D's RGB and flow.
+        """
         features = video.get(self._label)
         if features is None or not features.predictions:
             return {}
         lookup = find_steps(features, ranges)
         streams = list(features.predictions.values())
         names, probabilities = [], []
-        for part in lookup.slices():
-            totals = Counter[str | None]()
-            weights = lookup.weights[part] / lookup.weights[part].sum() / len(streams)
-            for step, weight in zip(lookup.steps[part].tolist(), weights.tolist(), strict=True):
+        for range_slice in lookup.slices():
+            mean_probabilities = Counter[str | None]()
+            weights = lookup.weights[range_slice] / lookup.weights[range_slice].sum() / len(streams)
+            for step, weight in zip(lookup.steps[range_slice].tolist(), weights.tolist(), strict=True):
                 for predictions in streams:
-                    totals.update({score.label: weight * score.probability for score in predictions[step].classes})
-            name, probability = max(totals.items(), key=lambda item: item[1], default=(None, np.nan))
+                    mean_probabilities.update(
+                        {score.label: weight * score.probability for score in predictions[step].classes}
+                    )
+            name, probability = max(mean_probabilities.items(), key=lambda item: item[1], default=(None, np.nan))
             names.append(name)
             probabilities.append(probability)
         return dict(zip(self.types, (names, _to_cells(np.array(probabilities))), strict=True))
@@ -197,6 +210,7 @@ def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[Pred
 
     With several such features, each column name is prefixed with its feature, as in `clip_prediction`.
     """
+    # A label names a feature and its model, such as "clip ViT-B/32".
     labels = [label for label, outputs in run.by_label.items() if any(output.has_predictions for output in outputs)]
     labels = run.narrow_labels(labels, feature)
     features = [run.by_label[label][0].feature for label in labels]
@@ -268,10 +282,14 @@ class DuplicateColumns:
     """
 
     def __init__(self, index: OutputIndex, pairs_file: str) -> None:
+        """Read the pair table of `duplicates`, and collect the matching time ranges of each video.
+
+        In each row, `path` is the duplicate and `twin` is its original.
+        """
         self.types = {"duplicate_group": int, "is_duplicate": bool}
         self._matches = defaultdict[str, list[_Match]](list)
         get_path = cache(partial(_get_current_path, index))
-        kept: set[str] | None = None
+        kept: set[str] | None = None  # the videos that `duplicates` keeps; read only if needed
         for row in read_segment_table(pairs_file):
             if not {"twin", "twin_start", "twin_end", "group"} <= row.columns.keys():
                 raise SettingsError(f"{display_location(pairs_file)}: expected the pairs that `duplicates` writes")

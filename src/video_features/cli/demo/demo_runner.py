@@ -40,7 +40,7 @@ def run_demo(output: Path) -> int:
     folder = GuardedFolder(output, "demo", WriteGuard(), is_demo_figure)
     can_draw = is_installed("matplotlib")
     if can_draw:
-        folder.check(FIGURE_NAME)
+        folder.check(FIGURE_NAME)  # fail early if the figure would overwrite a user's file
 
     demo, run = _prepare_extraction(videos, output)
     summary = run.run()

@@ -39,6 +39,7 @@ def describe_extras() -> list[str]:
         if extra in UNLISTED_EXTRAS:
             continue
         requirements = [_choose_opencv(requirement, extra) for requirement in list_requirements(PROJECT, extra)]
+        # Include nested extras: `fsspec[s3]` also needs s3fs.
         needed = [package for requirement in requirements for package in _with_own_extras(requirement)]
         if not needed or not all(find_version(requirement.name) for requirement in needed):
             missing.append(extra)

@@ -125,18 +125,21 @@ class ModelHost:
         return probe is not None and probe.needs_plain_pytorch
 
     def load(self, placement: Placement, cache_key: str) -> None:
-        """Load the model. See `describe_model` for `cache_key`."""
-        # A model that was borrowed through `lend` is already loaded.
+        """Load the model into `self.runner`, on the device and in the runtime that `placement` specifies.
+
+        `cache_key` goes into the key under which converted models are cached; see `describe_model`.
+        """
+        # Another host may have shared its loaded model through `lend`.
         if placement == self._borrowed_placement:
             return
         stream = self.stream
         spec = self.describe_model(cache_key)
-        head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
+        zero_shot_head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
         if self._needs_plain_pytorch:
             if placement.runtime not in ("auto", "torch"):
                 log.warning("%s runs in plain PyTorch, as it may return integers or keep a state", stream.model)
             placement = replace(placement, runtime="torch")
-        self.runner = ModelRunner(spec, placement, head)
+        self.runner = ModelRunner(spec, placement, zero_shot_head)
         device = getattr(self.runner.runtime, "preprocessing_device", None)
         if device is not None:
             self._choose_preprocessing(device)
@@ -180,7 +183,7 @@ class ModelHost:
             item: A preprocessed item of the video, as an array or a tensor. By default, the last item that was given.
         """
         if item is not None:
-            self._item_values = math.prod(item.shape) // stream.crops
+            self._item_values = math.prod(item.shape) // stream.crops  # the default batch size depends on this
         if requested is None:
             size = self._choose_default_batch_size(stream)
             reason = f"the default for its inputs on {self.runner.device}"
@@ -188,7 +191,7 @@ class ModelHost:
             runtime_limit = self.runner.runtime.max_rows
             size = min(requested, runtime_limit) if runtime_limit else requested
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
-        if item is None:
+        if item is None:  # the memory limit cannot be applied without an item's size
             return size
         max_size = stream.get_max_batch_size(stream.window.size * item.nbytes)
         if max_size < size:
@@ -205,11 +208,13 @@ class ModelHost:
         """
         frames_per_item = max(1.0, self.audio_seconds)
         if self.runner.device.type == "cpu":
+            # On a CPU, only bf16 models are batched, and never optical flow, whose output is frame-sized.
             is_batched = self.runner.precision == "bf16" and not stream.is_frame_sized
             frames_per_batch = BF16_FRAMES_PER_BATCH if is_batched else 1
         else:
             frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.runner.device.type]
-            frames_per_item = max(frames_per_item, (self._item_values or 0) / USUAL_FRAME_VALUES)
+            relative_frame_size = (self._item_values or 0) / USUAL_FRAME_VALUES
+            frames_per_item = max(frames_per_item, relative_frame_size)
         size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
         return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
 

@@ -42,19 +42,25 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
     """
     structure = extractor.streams[0].vf_structure
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
+    # Nothing changes if the default output is wanted, or if the model implements `pool` and `layers` itself.
     if selection.is_default or (structure.selects_layers and not selection.modules):
         return extractor
     streams = [_select_in_stream(extractor, stream, selection, device) for stream in extractor.streams]
-    # A family declares `tolerates_bf16` only for its final embedding, so `fast` must keep the precision here.
+    # bf16 is known to be accurate only for a model's final embedding, so the `fast` setting must not enable it here.
     fast_values = {name: value for name, value in extractor.fast_choices.values.items() if name != "precision"}
     return extractor.changed(streams=streams, fast_choices=FastChoices(fast_values))
 
 
 def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> Stream:
+    """Return a copy of a stream (a model with its preprocessing) that outputs the selected layers or modules.
+
+    The model's host, which loads and runs it, is switched to the copy. Raises SettingsError unless a single forward
+    pass computes the embedding, which rules out optical flow and speech recognition, for example.
+    """
     if stream.is_frame_sized or stream.encodes or stream.join or stream.is_autoregressive or not stream.chain():
         cause = Message("{}: {} does not compute its embedding in one forward pass", selection.setting, extractor.name)
         raise SettingsError(cause, hints=["remove this setting"])
-    if stream.steps is not None:
+    if stream.steps is not None:  # the model returns several time steps per window
         selection = selection.for_time_steps(stream.model)
     probe = SelectionProbe(extractor, stream, selection, device)
     selected = probe.attach().changed(
@@ -141,13 +147,15 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
     def _with_shapes(self, stream: Stream, trace: TracedOutputs) -> Stream:
         """Return the stream with the shapes that the traced tensors have after pooling."""
         selection = self._selection
-        if not selection.saves_by_name(len(trace.names)):
+        if not selection.saves_by_name(len(trace.names)):  # all tensors go into one array
             return stream.changed(embedding_shape=selection.get_shape(trace.layouts, stream.model))
-        parts = {}
+        # Each tensor gets its own array. Until they are stored, the arrays are flattened into a single vector.
+        shapes_by_key = {}
         for name, layout in zip(trace.names, trace.layouts, strict=True):
             key = self._key_prefix + name
             if key in RESERVED_KEYS:
                 cause = Message("{modules}: {} is the name of another array in the outputs", key)
                 raise SettingsError(cause, hints=["choose the last submodule inside it"])
-            parts[key] = selection.get_shape([layout], name)
-        return stream.changed(embedding_shape=(sum(map(math.prod, parts.values())),), vf_parts=parts)
+            shapes_by_key[key] = selection.get_shape([layout], name)
+        flat_size = sum(map(math.prod, shapes_by_key.values()))
+        return stream.changed(embedding_shape=(flat_size,), vf_parts=shapes_by_key)

@@ -43,11 +43,13 @@ class VideoPipeline(Pipeline):
         context: PipelineContext,
         segmentation: Segmentation | None,
     ) -> None:
+        """Prepare to run a user's `VideoModel`, whose `read` and `compute` are called once per segment of `source`."""
         self._extractor = extractor
         self._source = source
         self._columns = RowColumns(context.cells, has_segment_table=extractor.table is not None)
         self._thread = context.compute_thread
         self._segmentation = segmentation
+        # Without a segmentation, the only segment is the source's time range, or else the entire video.
         self._segments = [source.segment or Segment()] if segmentation is None else segmentation.segments
         self._tracks = [extractor.track(source)]
         self._builder = ResultBuilder(source, segmentation)
@@ -77,6 +79,7 @@ class VideoPipeline(Pipeline):
         return all(result.done() for result in self._results)
 
     def finish(self) -> Features | Exception:
+        """Wait for all segments, and return the video's features. The first error is returned instead of raised."""
         if self._error is not None:
             return self._error
         parts = []
@@ -106,9 +109,10 @@ class VideoPipeline(Pipeline):
             end = video.end_seconds
             inputs = self._read_inputs(video)
             compute = partial(self._compute, inputs, segment, start, end)
-            parts = list_parts([inputs])
-            self._is_streamed = any(isinstance(part, Iterator | VideoReader) for part in parts)
-            if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(parts):
+            input_objects = list_parts([inputs])  # includes nested items and attributes
+            self._is_streamed = any(isinstance(part, Iterator | VideoReader) for part in input_objects)
+            # Where possible, `compute` runs in the background thread, so that the next `read` overlaps with it.
+            if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(input_objects):
                 self._results.append(self._compute_now(compute))
             else:
                 # Close the video first, so that a `compute` that wrongly uses it fails every time, regardless of
@@ -118,7 +122,11 @@ class VideoPipeline(Pipeline):
         on_progress(end)
 
     def _read_inputs(self, video: VideoReader) -> Any:
-        """Call the model's `read`. If it runs out of memory while a `compute` is running, retry after that call."""
+        """Call the model's `read`, and return its result.
+
+        An earlier `compute` may still be running in the background thread. If `read` then runs out of memory, wait
+        until that `compute` has finished, and read again.
+        """
         read = partial(self._extractor.call_read, video, self._source.location)
         if self._thread is None or not self._thread.is_busy:
             return read()
@@ -179,7 +187,7 @@ class VideoPipeline(Pipeline):
         steps.check_not_all_nan()
         values, scales = steps.convert(extractor.settings.dtype)
         for topic, warning in steps.iter_warnings(values, scales):
-            if topic not in extractor.warned_topics:
+            if topic not in extractor.warned_topics:  # warn once per extractor, not once per video
                 extractor.warned_topics.add(topic)
                 self._source.warnings.add(warning)
         return self._builder.build(

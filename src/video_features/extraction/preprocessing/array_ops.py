@@ -67,13 +67,13 @@ def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Siz
     views = [picture]
     if count % 2 == 0:  # half of the crops come from the mirrored image
         views.append(library.flip(picture, (-1,)))
-    bottom, right = height - size[0], width - size[1]
+    max_top, max_left = height - size[0], width - size[1]
     # The top left corners for three crops, along the axis with more room, and for five crops.
-    three = [(0, middle[1]), middle, (bottom, middle[1])]
-    if bottom <= right:
-        three = [(middle[0], 0), middle, (middle[0], right)]
-    five = [(0, 0), (0, right), (bottom, 0), (bottom, right), middle]
-    starts_by_count = {1: [middle], 3: three, 5: five}
+    three_starts = [(0, middle[1]), middle, (max_top, middle[1])]
+    if max_top <= max_left:
+        three_starts = [(middle[0], 0), middle, (middle[0], max_left)]
+    five_starts = [(0, 0), (0, max_left), (max_top, 0), (max_top, max_left), middle]
+    starts_by_count = {1: [middle], 3: three_starts, 5: five_starts}
     starts = starts_by_count[count // len(views)]
     return library.stack([crop_region(view, start, size) for view in views for start in starts])
 

@@ -60,7 +60,7 @@ def find_device_fault(
     cached = read_cache_entry(path, key)
     if cached is not None:
         log.debug("Using the cached comparison of %s on %s with the CPU", models, device)
-        return cached or None
+        return cached or None  # "" is cached if the device agreed with the CPU
     log.info("Comparing %s on %s with the CPU (first run only)", models, device)
     try:
         fault = _compare_with_cpu(specs, device, has_frames=has_frames, num_samples=num_samples)
@@ -98,7 +98,7 @@ def _compare_with_cpu(
         indices = range(stream.window.size + BATCH_SIZE - 1)  # each window starts one item later
         if stream.over is None:
             inputs = [make_test_item(index, has_frames, num_samples) for index in indices]
-        else:
+        else:  # the model takes an earlier model's outputs, as I3D takes flow
             inputs = [embeddings[stream.over.key][index % BATCH_SIZE] for index in indices]
         items = [np.asarray(stream.preprocess(item)) for item in inputs]
         on_device = _run_batch(stream, spec, device, items)
@@ -108,6 +108,7 @@ def _compare_with_cpu(
         tolerance = FLOW_TOLERANCE if stream.is_frame_sized else TOLERANCE
         if math.isnan(difference) or difference > tolerance:
             return f"{spec.model} differs from the CPU by {difference:.1e} of its largest value"
+        # Keep the CPU's outputs as inputs for any downstream model.
         if not stream.is_autoregressive:
             embeddings[stream.key] = np.asarray(stream.postprocess(on_cpu[0], items[0].shape))
     return None

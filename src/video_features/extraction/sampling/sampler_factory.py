@@ -75,19 +75,20 @@ class SamplerFactory:
         return max(stream.frames_per_embedding for stream in self.streams)
 
     def _create_frame_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
+        """Return the sampler that selects frames as the settings request: keyframes, a stride, a total or a rate."""
         choices = self._choices
-        limit = self._frames_per_embedding if get_shared(settings, "first_clip") else sys.maxsize
-        if self.audio_rate is not None:
+        max_frames = self._frames_per_embedding if get_shared(settings, "first_clip") else sys.maxsize
+        if self.audio_rate is not None:  # the model takes audio along with the frames
             audio = self.source.sound_track(self.options)
-            return AudioVisualSampler(settings, frames, audio, sample_rate=self.audio_rate, limit=limit)
+            return AudioVisualSampler(settings, frames, audio, sample_rate=self.audio_rate, limit=max_frames)
         if get_shared(settings, "keyframes"):
             return KeyframeSampler(settings, frames)
         if choices.frame_step is not None:
-            return StrideSampler(settings, frames, limit=limit)
+            return StrideSampler(settings, frames, limit=max_frames)
         if choices.total is not None and choices.sampling != "middle":
-            return TotalSampler(settings, frames, limit=limit)
+            return TotalSampler(settings, frames, limit=max_frames)
         embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
-        return FrameSampler(settings, frames, limit=limit, keeps_short_video=embeds_each_frame)
+        return FrameSampler(settings, frames, limit=max_frames, keeps_short_video=embeds_each_frame)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         if self.audio_rate is not None:
@@ -128,18 +129,18 @@ class SamplerFactory:
             if any(length is not None and length.in_frames for length in (choices.every, choices.window)):
                 hint = Hint("give {every} and {window} in seconds")
                 raise MediaError(f"{source.location}: there is no video whose frames could be counted", hints=[hint])
-            if self._can_stream_steps():
+            if self._can_stream_steps():  # the audio's length need not be known in advance
                 return StreamingAudioStepSampler(window, source, audio, segment, self.settings)
             timeline = None
-            extent = get_audio_extent(source, audio)
+            time_range = get_audio_extent(source, audio)
         else:
             timeline = get_timeline(video, self.read_frame_times)
-            extent = timeline.start, timeline.end
+            time_range = timeline.start, timeline.end
             try:
                 audio = source.sound_track(options)
-            except NotApplicableError:
-                audio = SilentTrack(*extent, window.rate)
-        grid = StepGrid(choices, segment or Segment(), extent, timeline)
+            except NotApplicableError:  # the video has no audio
+                audio = SilentTrack(*time_range, window.rate)
+        grid = StepGrid(choices, segment or Segment(), time_range, timeline)
         return AudioStepSampler(grid, window, audio, segment, self.settings)
 
     def _can_stream_steps(self) -> bool:

@@ -72,24 +72,26 @@ class SegmentProcessor:
         inference: Inference,
         on_frame: Callable[[Any], object] | None = None,
     ) -> None:
+        """Create a chain for each stream, such as I3D's RGB and flow. A chain runs the stream's models on the input."""
         self.sampler = sampler
         self._chains: dict[str, Chain] = {
             stream.key: stream.create_chain(sampler) or StreamChain(stream, sampler, inference) for stream in streams
         }
+        # A joiner converts the outputs of consecutive windows to time steps, where the two are not the same.
         self.joiners: dict[str, StepJoiner] = {}
         for stream in streams:
             if sampler.step_grid is not None:
                 self.joiners[stream.key] = StepPooler(stream, sampler)
             elif stream.steps or stream.join:
                 self.joiners[stream.key] = (stream.join or OverlapJoiner)()
-        self._counts = dict.fromkeys(self._chains, 0)
+        self._counts = dict.fromkeys(self._chains, 0)  # embeddings so far, by stream
         self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
-        chains = [stream.chain() for stream in streams]  # empty for a stream without a model
-        self._first_hosts = [inference.get_host(chain[0]) for chain in chains if chain]
-        self._is_sparse = bool(build_frame_filter([sampler]))
+        model_chains = [stream.chain() for stream in streams]  # empty for a stream without a model
+        self._first_hosts = [inference.get_host(chain[0]) for chain in model_chains if chain]
+        self._is_sparse = bool(build_frame_filter([sampler]))  # whether decoding may skip frames
         self._chunk_size = 1
 
     @property
@@ -173,9 +175,9 @@ class SegmentProcessor:
         return self._defer_padded(key, embeddings)
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
-        """Yield the embeddings, but hold back a padded embedding until another embedding follows.
+        """Yield (stream key, embedding), but hold back an embedding of a padded window until another one follows.
 
-        `drain` may have to drop a padded last embedding, so that all streams have the same length.
+        If the held embedding turns out to be the last, `drain` may drop it, so that all streams have the same length.
         """
         for embedding in embeddings:
             self._counts[key] += 1
@@ -198,6 +200,12 @@ class StreamChain:
     def __init__(
         self, stream: Stream, sampler: Sampler, inference: Inference, consumers: Sequence[Stream] = ()
     ) -> None:
+        """Set up the windowing and batching of one model's inputs.
+
+        Models can be chained, as optical flow feeds I3D. `stream.over` is the upstream model, if any, and `consumers`
+        are the downstream models, nearest first. An item is a frame, a piece of audio or an upstream output, and a
+        window is the group of items that forms one model input.
+        """
         self._stream = stream
         consumer = consumers[0] if consumers else None
         self._upstream: StreamChain | None = None
@@ -214,9 +222,10 @@ class StreamChain:
         else:
             self._planner = WindowPlanner(window, self._next_window)
         self._allows_any_shape = sampler.step_grid is not None and sampler.media_type == "audio"
-        self._margin = stream.get_margin() if consumer is None else 0
+        self._margin = stream.get_margin() if consumer is None else 0  # items of context at each end
         self._last: list[InputItem] = []  # the latest item, to repeat as the margin
         self._num_retained = 0  # how many of the latest items to keep for `_repeat`
+        # The last window is filled by repeating items, which the first model must keep.
         if stream.window.tail == "cycle":
             self._first._num_retained = stream.frames_per_embedding
         self._item_shapes = inference.item_shapes
@@ -239,15 +248,15 @@ class StreamChain:
 
     def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
         """Add frames or audio windows, and return the embeddings that are ready."""
-        # Checking once per decoded frame is not enough: a long still frame may be sampled many thousand times.
+        # Check for an interrupt here too, because one long still frame may be sampled many thousand times.
         raise_if_stopped()
         # A model with a margin needs context before the first item, so that item is repeated.
         if self._margin and items:
             is_first_push = not self._last
             before = [items[0]] * self._margin if is_first_push else []
-            self._last = [items[-1]]
+            self._last = [items[-1]]  # `end` repeats it as the context after the last item
             items = [*before, *items]
-        if self._upstream is not None:
+        if self._upstream is not None:  # this model takes another model's outputs, as I3D takes flow
             items = self._upstream.push(items)
         self._preprocess(items)
         return list(self._pop_ready())
@@ -338,6 +347,7 @@ class StreamChain:
         # The batch size depends on the size of a preprocessed item, so wait for the model's very first item.
         if self._host.needs_item_size:
             self._check_memory(wait=True)
+        # Buffer references to the future results, so that windows can be formed while preprocessing is running.
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
 
@@ -370,6 +380,7 @@ class StreamChain:
 
         If too many windows are pending, wait for the oldest windows, so that decoding cannot run far ahead.
         """
+        # `_running` holds (batch, index in the batch) for each pending window, oldest first.
         excess = self._count_excess()
         if excess > 0:
             last_excess_batch, _ = self._running[excess - 1]
@@ -378,23 +389,24 @@ class StreamChain:
         while self._running and (excess > 0 or self._running[0][0].results.done()):
             batch, index = self._running.popleft()
             result = batch.results.result()[index]
-            if not isinstance(result, TimedEmbedding):
+            if not isinstance(result, TimedEmbedding):  # an exception, or None if the window was canceled
                 raise result or AssertionError("a canceled window has no result")
             excess -= 1
             assert self._first_chunk is not None
+            # Record the shape of a preprocessed input item.
             self._item_shapes[self._stream.key] = tuple(self._first_chunk.result()[0].shape)
             yield result
 
     def _add(self, items: Sequence[ItemRef]) -> None:
         """Buffer items, submit the windows that they complete, and drop the items that no later window needs."""
         self._items += items
-        complete = self._planner.add(len(items))
-        if complete:
-            self._submit(complete)
-            if self._next_window is not None:
+        complete_windows = self._planner.add(len(items))
+        if complete_windows:
+            self._submit(complete_windows)
+            if self._next_window is not None:  # a downstream model needs these outputs, so do not wait for a full batch
                 self._flush()
-        needed = max(self._planner.num_items - self._planner.oldest_needed, self._num_retained)
-        while len(self._items) > needed:
+        num_to_keep = max(self._planner.num_items - self._planner.oldest_needed, self._num_retained)
+        while len(self._items) > num_to_keep:
             self._items.popleft()
         if isinstance(self._planner, ClipPlanner):
             self._check_buffered_frames()
@@ -424,14 +436,14 @@ class StreamChain:
             self._window_counter.add(batch)
 
     def _count_excess(self) -> int:
-        """Return the number of pending windows minus the number that may be pending.
+        """Return how many pending windows (model inputs) must finish before decoding continues; 0 or less for none.
 
         The limit allows one batch per inference thread, one waiting batch, and the windows that are being preprocessed.
         With a lower limit, the decoding thread would wait while an inference thread is idle.
         """
         if get_memory_budget().is_exceeded:
             self._flush()  # an incomplete batch must not wait for more windows
-            return len(self._running)
+            return len(self._running)  # memory is short, so wait for all of them
         pools = get_thread_pools()
         new_items_per_window = min(self._stream.window.step, self._stream.window.size)
         windows_in_preprocessing = pools.num_preprocessing_threads * self._host.chunk_size // new_items_per_window
@@ -457,6 +469,7 @@ class StreamChain:
             return
         self._item_bytes = first_item.nbytes
         window = self._stream.window
+        # If this model feeds another, as flow feeds I3D, one embedding needs `next_window.size` of its outputs.
         next_window = self._next_window or Window()
         frames_per_embedding = (next_window.size - 1) * window.step + window.size
         self._stream.check_memory(frames_per_embedding, first_item.nbytes)

@@ -117,17 +117,18 @@ class FolderWalk:
     """
 
     def __init__(self, root: Path, pattern: Glob, output_path: Location | None = None, *, warns: bool = True) -> None:
+        """Walk `root` at once, and collect the matches of `pattern` in `files` and `folders`."""
         self._warns = warns
         self.files: list[Path] = []
         self.folders: list[Path] = []
-        self.other_archives: list[Path] = []
+        self.other_archives: list[Path] = []  # archives that the pattern does not match
         self.skipped = SkippedEntries(pattern.parts)
         self.errors: list[OSError] = []
         self._pattern = pattern
         self._outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
-        start = root.joinpath(*pattern.prefix)
+        start = root.joinpath(*pattern.prefix)  # the folders before the first wildcard
         self._real_start = Path(os.path.realpath(start))
-        self._linked = set[Path]()
+        self._linked = set[Path]()  # the symlink targets that were already visited
         self._walk(start)
 
     def _walk(self, start: Path) -> None:
@@ -142,13 +143,17 @@ class FolderWalk:
                 pending += reversed(list(self._visit(folder, positions)))
 
     def _visit(self, folder: Path, positions: Positions) -> Iterator[tuple[Path, Positions]]:
-        """Collect the matching files of a folder, and yield the subfolders to visit."""
+        """Collect the matching files of a folder, and yield the subfolders to visit.
+
+        `positions` are the indices of the glob's components that an entry of this folder may match. There can be
+        several, because `**` matches any number of folders. Each subfolder is yielded with its own positions.
+        """
         entries = self._list_entries(folder)
         names = [entry.name for entry in entries]
         self.skipped.note_names(folder, names)
         is_at_last_part = len(self._pattern.parts) - 1 in positions
         if is_at_last_part:
-            self._add_series(folder, names)
+            self._add_series(folder, names)  # numbered images, such as `img_%05d.jpg`
         for entry in entries:
             is_folder = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
             next_positions = self._pattern.advance(positions, entry.name, is_folder=is_folder)
@@ -158,7 +163,7 @@ class FolderWalk:
             elif self._pattern.is_complete(next_positions) and not self._pattern.is_for_folders:
                 self._add_file(folder / entry.name, is_link=entry.is_symlink())
             elif is_at_last_part and has_archive_suffix(entry.name) and not entry.name.startswith("."):
-                self.other_archives.append(folder / entry.name)
+                self.other_archives.append(folder / entry.name)  # an archive that the pattern does not match
 
     def _list_entries(self, folder: Path) -> list[os.DirEntry[str]]:
         try:
@@ -241,10 +246,15 @@ class ScanCoverage(NamedTuple):
 
 
 def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recursive: bool) -> ScanCoverage:
-    """Return whether scanning `folder` would find a video at the relative path `name`, if the video existed."""
+    """Return whether scanning `folder` would find a video at the relative path `name`, if the video existed.
+
+    In the result, `is_selected` is whether the name fits the pattern and no skip rule excludes it. `unreadable` is the
+    folder or broken symlink that blocks the way to the video, if any.
+    """
     selector = Glob(pattern, recursive=recursive)
     if not selector.matches(name) or find_path_rule(name, selector.parts):
         return ScanCoverage(is_selected=False)
+    # Try each folder on the way down, and finally the video itself. These calls matter only if they raise.
     for depth in range(len(name.parts) + 1):
         path = folder.joinpath(*name.parts[:depth])
         try:

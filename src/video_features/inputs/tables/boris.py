@@ -56,11 +56,16 @@ class BorisConverter:
         self._warn = warn
 
     def convert(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
-        """Recognize a BORIS export by its columns, and convert its times. The columns keep their spelling."""
+        """If the table is an export of the annotation tool BORIS, make its times relative to each video file.
+
+        Other tables pass through unchanged.
+        """
         head = list(islice(rows, 1))
         names = {name for row in head for name in row.cells}
-        if {"Time", "Behavior"} <= names and names & {OBSERVATION, "Media file path"}:
+        is_tabular_export = {"Time", "Behavior"} <= names and names & {OBSERVATION, "Media file path"}
+        if is_tabular_export:
             raise SettingsError("BORIS's tabular events have separate start and stop rows; export aggregated events")
+        # The table may spell its columns differently. Rename them to BORIS's names, convert, and rename them back.
         to_boris_name = {name: COLUMNS_BY_WORDS.get(column_words(name), name) for name in names}
         to_table_name = {new: name for name, new in to_boris_name.items()}
         is_boris = OBSERVATION in names or "Media duration (s)" in to_table_name or "Total length" in to_table_name
@@ -74,6 +79,7 @@ class BorisConverter:
         observations = defaultdict[str, list[TableRow]](list)
         for row in rows:
             observations[cell_text(row.cells.get(OBSERVATION))].append(row)
+        # An observation is one annotation session. Its playlist lists the files that were played back to back.
         playlists = {name: self._find_playlist(events) for name, events in observations.items()}
         num_point_events = 0
         for row in rows:
@@ -101,14 +107,17 @@ class BorisConverter:
         return playlist
 
     def _list_player_files(self, row: TableRow, source: str) -> list[tuple[str, Decimal]]:
-        """Return (name, duration) for the files in a `source` such as `a.mp4;b.mp4`, which BORIS 8 and 9 export."""
+        """Return (name, duration) for the files in a `source` such as `a.mp4;b.mp4`, which BORIS 8 and 9 export.
+
+        The duration is `UNLIMITED` where it is not needed because no other file follows.
+        """
         names = [name.strip() for name in source.split(";") if name.strip()]
         if not names:
             return []
         lengths = _read_declared_durations(row)
         if len(lengths) == 1:  # there is a single file, so any semicolon belongs to its name
             names = [source.strip()]
-        if len(names) == 1 or self._are_joined(row, names):
+        if len(names) == 1 or self._are_joined(row, names):  # joined: the user has concatenated the files
             return [(names[0], UNLIMITED)]
         if len(lengths) != len(names):
             lengths = [*self._measure_files(row, names[:-1]), UNLIMITED]
@@ -140,6 +149,7 @@ class BorisConverter:
             length = self._probe_duration(row, names[0])
             if length is None:
                 self._warn("a video cannot be read, so its BORIS observation is assumed to have no earlier files")
+            # If the file fills the whole observation, no other file can precede it.
             if length is None or length > total - LENGTH_TOLERANCE_SECONDS:
                 return [UNLIMITED]
         if total is None:
@@ -209,7 +219,10 @@ def _list_named_files(events: list[TableRow]) -> list[str]:
 
 
 def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
-    """Yield a row for each file that an event overlaps."""
+    """Yield a row for each video file that a BORIS event overlaps, with times relative to that file.
+
+    BORIS plays the files of `playlist` back to back, and counts an event's times from the start of the playlist.
+    """
     column = _get_file_column(row)
     if len(playlist) == 1 and playlist[0].start == 0:  # the times already count from the start of the file
         name = cell_text(row.cells.get(column))

@@ -55,10 +55,12 @@ class VideoRoot:
     """
 
     def __init__(self, value: str) -> None:
+        """Parse the `video_root` setting: a folder, or a pattern with column names, such as `videos/{id}.mp4`."""
         if not value.strip():
             raise SettingsError(Message("{video_root} is empty"), hints=["was a shell variable unset?"])
         self.text = os.path.expanduser(value)  # noqa: PTH111
         try:
+            # Each part is (literal text, field, format spec, conversion). An existing path is never a pattern.
             self._parts = [] if path_exists(self.text) else list(string.Formatter().parse(self.text))
         except ValueError as error:
             raise SettingsError(
@@ -85,7 +87,7 @@ class VideoRoot:
             raise SettingsError(Message("{video_root}: a cell does not fit the pattern ({})", error)) from None
 
     def join(self, path: str) -> str:
-        """Join a relative path to the folder, adding a missing extension if exactly one such file exists."""
+        """Join a relative path to the video root, adding a missing extension if exactly one such file exists."""
         if URL_PREFIX.match(path) or is_absolute_anywhere(path):
             return path
         joined = f"{self.text.rstrip('/')}/{path}"
@@ -97,7 +99,7 @@ class VideoRoot:
             return joined
         first, *others = existing
         # On a case-insensitive file system, `a.mp4` and `a.MP4` are the same file.
-        if split_member_path(first) is None:
+        if split_member_path(first) is None:  # not inside an archive
             others = [other for other in others if not Path(other).samefile(first)]
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
@@ -108,13 +110,13 @@ class VideoRoot:
 
         Returns the match if there is exactly one, and otherwise `path` itself.
         """
-        if URL_PREFIX.match(path) or URL_PREFIX.match(self.text):
+        if URL_PREFIX.match(path) or URL_PREFIX.match(self.text):  # remote folders are not searched
             return path
         if path not in self._found:
             if path_exists(match_spelling_on_disk(path)):
                 self._found[path] = path
             else:
-                name = self._get_name(path)
+                name = self._get_name(path)  # relative to the root, or "" if it is outside
                 self._found[path] = self._choose(name, self._listing.find(name)) if name else None
         return self._found[path] or path
 

@@ -135,20 +135,21 @@ class PackedVideo:
         Args:
             reader: A reader that is positioned at this video, which avoids rewinding the archive.
         """
-        if all(member.is_in_place for member in self.members):
+        if all(member.is_in_place for member in self.members):  # readable directly from the archive
             return [MemberFile(self.archive, member, member.position) for member in self.members]
         by_position = {member.position: member for member in self.members}  # a link has its target's position
-        stored = [by_position[position] for position in sorted(by_position)]
-        if self._link is not None and Path(self._link).exists():
+        distinct_members = [by_position[position] for position in sorted(by_position)]
+        if self._link is not None and Path(self._link).exists():  # `hand_over` has already decompressed them
             copy = _Copy(self._link, is_owner=False)
         else:
-            copy = _get_unpacker(os.getpid()).unpack(self.archive, stored, reader)
-        starts = {}
+            copy = _get_unpacker(os.getpid()).unpack(self.archive, distinct_members, reader)
+        # The copy is one temporary file in which the members are concatenated.
+        offsets_in_copy = {}
         end = 0
-        for member in stored:
-            starts[member.position] = end
+        for member in distinct_members:
+            offsets_in_copy[member.position] = end
             end += member.size
-        return [MemberFile(self.archive, member, starts[member.position], copy) for member in self.members]
+        return [MemberFile(self.archive, member, offsets_in_copy[member.position], copy) for member in self.members]
 
     def verify(self) -> None:
         """Check the CRCs of the members that are read in place. Other members are checked when they are unpacked."""
@@ -162,9 +163,10 @@ class PackedVideo:
         with log_and_ignore((OSError, MediaError), log, "Leaving %s to its worker", self.name):
             if not self.is_sequential and self.archive.is_read_by_requests:  # workers download in parallel
                 return
-            copy = self.list_files()[0].copy
-            if copy is None:
+            copy = self.list_files()[0].copy  # all members share one temporary file
+            if copy is None:  # the members can be read directly from the archive
                 return
+            # A hard link keeps the data alive after the unpacker has evicted the copy from its cache.
             link = f"{copy.path}-{uuid.uuid4().hex}"
             weakref.finalize(self, _remove, link, os.getpid())
             try:
@@ -201,12 +203,18 @@ class _Unpacker:
         self._lock = threading.Lock()
 
     def unpack(self, archive: ArchiveFile, members: Sequence[Member], reader: ArchiveReader | None) -> _Copy:
+        """Return a temporary file with the decompressed members. The most recent files are cached.
+
+        Without a `reader`, the archive is opened here. If it can only be read sequentially, its reader is kept, so that
+        the next call does not decompress it from the start.
+        """
         key = archive, tuple(member.position for member in members)
         with self._lock, translate_damage():
             if key in self._copies:
                 return self._copies[key]
             if len(self._copies) == NUM_KEPT_COPIES:
-                del self._copies[next(iter(self._copies))]
+                oldest_key = next(iter(self._copies))
+                del self._copies[oldest_key]
             if reader is None:
                 reader = self._readers.pop(archive, None) or archive.create_reader(archive.open())
                 copy = self._write(reader, members)
@@ -217,6 +225,7 @@ class _Unpacker:
             return copy
 
     def _write(self, reader: ArchiveReader, members: Sequence[Member]) -> _Copy:
+        """Decompress archive members, one after another, into a single new temporary file."""
         self._folder.mkdir(0o700, exist_ok=True)  # a long-lived process may outlast a cleanup of /tmp
         size = sum(member.size for member in members)
         if size > shutil.disk_usage(self._folder).free:

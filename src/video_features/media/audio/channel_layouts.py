@@ -33,9 +33,10 @@ def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
             continue
         layout = stream.codec_context.layout  # in PyAV 17, the only owner of the map after the assignment below
         if is_custom(layout.name):
-            count = f"{layout.nb_channels} channels"
-            stream.codec_context.layout = count
-            names[stream.index] = layout.name if layout.name.endswith(")") else count  # PyAV truncates long names
+            count_only_layout = f"{layout.nb_channels} channels"
+            stream.codec_context.layout = count_only_layout
+            is_name_complete = layout.name.endswith(")")  # PyAV truncates long names
+            names[stream.index] = layout.name if is_name_complete else count_only_layout
     return names
 
 
@@ -45,14 +46,18 @@ def measure_downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float3
 
     They are measured by sending an impulse through each channel.
     """
+    # Interleaved audio in which sample k is nonzero only in channel k.
     impulses = np.diag(np.full(channels, PROBE_LEVEL, np.int32)).reshape(1, -1)
-    unnamed = f"{channels} channels" if is_custom(layout) else layout  # see `detach_custom_layouts`
+    # A frame with a custom layout crashes PyAV, so it gets only a channel count. `channelmap` restores the layout.
+    input_layout = f"{channels} channels" if is_custom(layout) else layout
     try:
-        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=unnamed)
+        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=input_layout)
         frame.sample_rate = PROBE_SAMPLE_RATE
         graph = Graph()
         graph.threads = 1
-        filters = [graph.add("abuffer", f"sample_rate={PROBE_SAMPLE_RATE}:sample_fmt=s32:channel_layout={unnamed}")]
+        filters = [
+            graph.add("abuffer", f"sample_rate={PROBE_SAMPLE_RATE}:sample_fmt=s32:channel_layout={input_layout}")
+        ]
         if is_custom(layout):
             filters.append(graph.add("channelmap", map="|".join(map(str, range(channels))), channel_layout=layout))
         filters += [graph.add("aformat", "sample_fmts=s32:channel_layouts=mono"), graph.add("abuffersink")]

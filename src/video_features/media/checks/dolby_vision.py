@@ -25,17 +25,19 @@ IPT_PROFILES = (5, 10, 20)  # of HEVC, AV1 and MV-HEVC. With compatibility 0, th
 
 def warn_about_dolby_vision(container: Container, stream: Any) -> None:
     """Warn if the colors of a stream are right only after Dolby's own processing."""
+    # Only MP4 and Matroska are parsed, and the affected profiles do not use H.264 or older MPEG codecs.
     if container.format not in (MP4, MATROSKA) or stream.codec_context.name.startswith(("h264", "mpeg")):
         return
     try:
         with container.open_binary() as file:
             start = _find_mp4_record(file, stream) if container.format == MP4 else _find_matroska_record(file, stream)
-            if start is None:
+            if start is None:  # no Dolby Vision configuration record
                 return
-            profile_byte, compatibility_byte = unpack_at(file, start, "2xBxB")
+            profile_byte, compatibility_byte = unpack_at(file, start, "2xBxB")  # bytes 2 and 4 of the record
     except struct.error:  # FFmpeg ignores a malformed record, too
         return
-    profile = profile_byte >> 1
+    profile = profile_byte >> 1  # the upper 7 bits
+    # With a compatibility ID (the upper 4 bits) of 0, these profiles store IPT colors instead of YCbCr.
     if profile in IPT_PROFILES and compatibility_byte >> 4 == 0:
         container.warnings.add(
             f"Dolby Vision profile {profile} is read without its color transform, so frames have wrong colors, often "

@@ -118,10 +118,10 @@ class FileTrack(Generic[S]):
 
     @cached_property
     def index_summary(self) -> IndexSummary | None:
-        """The summary of an MP4 index if it differs from the header by more than two samples, else None.
+        """The stream's length according to the MP4 sample index, or None if the header's length can be used.
 
-        The header of a fragmented file may cover only the first fragment, an edit list may hide samples, and some
-        muxers write the duration in the wrong time base.
+        The header can be wrong: in a fragmented file it may cover only the first fragment, an edit list may hide
+        samples, and some muxers write the duration in the wrong time base.
         """
         stream = self.stream
         entries: Any = stream.index_entries
@@ -156,12 +156,17 @@ class FileTrack(Generic[S]):
             yield type(self)(reopened, reopened.handle.streams[self.stream.index], self.options)
 
     def decode(self, packet: Packet[Any]) -> Iterator[S]:
-        """Yield the samples that a packet completes. Raises MediaError if it is encrypted or too much data was lost."""
-        if packet.size:
+        """Yield the samples that a packet completes. Raises MediaError if it is encrypted or too much data was lost.
+
+        A decoding error is not raised at once. It is kept in `_error` until the next decoded sample shows how much data
+        was lost. A live stream only reports the error.
+        """
+        if packet.size:  # an empty packet only flushes the decoder
             self._last_packet = packet
             if packet.pts is not None and self._has_timestamps:
                 self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
-        if self.encryption_guard.spans or packet.has_sidedata("encryption_info"):
+        may_be_encrypted = self.encryption_guard.spans or packet.has_sidedata("encryption_info")
+        if may_be_encrypted:
             yield from self._raise_if_encrypted(packet)
         if self.container.is_live and packet.is_corrupt and self.container.format in BROADCAST_FORMATS:
             self._report_live_fault(f"a packet of the {self.kind} is incomplete", "probably packet loss")
@@ -211,24 +216,28 @@ class FileTrack(Generic[S]):
         """
         yield from self._flush()
         location = self.container.location
-        declared = self.declared_end()
+        declared_end = self.declared_end()
         end = self.decoded_until
-        if self._error is not None:
+        if self._error is not None:  # decoding failed, and no later sample was decoded
             # An estimated end may include trailing data that is not audio, so tolerate more.
             tolerance = MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
-            if end is None or self._is_data_missing(max(self._packets_end, declared or 0), end, tolerance):
+            if end is None or self._is_data_missing(max(self._packets_end, declared_end or 0), end, tolerance):
                 raise decoding_error(location, end, self._error)
             self._warn_skipped(f"from {float(end):.2f} s on")
         if end is None:
             raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
-        if declared is None:  # use the end of the container, which any of its streams may reach
-            declared = self.container.end_seconds
+        if declared_end is None:  # use the end of the container, which any of its streams may reach
+            declared_end = self.container.end_seconds
             end = max(end, file_end)
-        if declared is not None and not self.is_end_estimated:
-            self._check_reaches_declared_end(end, declared)
+        if declared_end is not None and not self.is_end_estimated:
+            self._check_reaches_declared_end(end, declared_end)
 
     def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
-        """Warn if the stream ends early. Raise MediaError if the file is truncated by more than `MAX_LOST_SECONDS`."""
+        """Compare the time at which decoding ended with the end that the header declares, both in seconds.
+
+        A shortfall of up to `MAX_LOST_SECONDS` causes at most a warning. A larger shortfall raises MediaError if the
+        file is missing data, and is otherwise a warning.
+        """
         if end + END_ROUNDING_SECONDS >= declared:
             return
         if end + MAX_LOST_SECONDS >= declared:
@@ -263,14 +272,16 @@ class FileTrack(Generic[S]):
         assert self._error is not None
         if ticks is not None and self._failed_pts is not None and ticks < self._failed_pts:
             return  # decoders delay their output: this sample comes from a packet before the one that failed
-        declared = self.declared_end()
-        start = self.start_seconds if self.decoded_until is None else self.decoded_until
-        end = self._packets_end if ticks is None else self._to_seconds(ticks)
-        is_at_edge = self.decoded_until is None or (declared is not None and start + MAX_LOST_SECONDS >= declared)
+        declared_end = self.declared_end()
+        loss_start = self.start_seconds if self.decoded_until is None else self.decoded_until
+        loss_end = self._packets_end if ticks is None else self._to_seconds(ticks)
+        is_at_edge = self.decoded_until is None or (
+            declared_end is not None and loss_start + MAX_LOST_SECONDS >= declared_end
+        )
         is_tolerated = is_at_edge or self.container.format in BROADCAST_FORMATS
-        if not is_tolerated or end - start > MAX_LOST_SECONDS:
+        if not is_tolerated or loss_end - loss_start > MAX_LOST_SECONDS:
             raise decoding_error(self.container.location, self.decoded_until, self._error)
-        self._warn_skipped(f"from {float(start):.2f} s to {float(end):.2f} s")
+        self._warn_skipped(f"from {float(loss_start):.2f} s to {float(loss_end):.2f} s")
 
     def _warn_skipped(self, where: str) -> None:
         """Warn about an undecodable range and clear the error."""
@@ -312,7 +323,8 @@ class FileTrack(Generic[S]):
 def decode_tracks(container: Container, tracks: Collection[Track], active: Collection[FileTrack[Any]]) -> TrackSamples:
     """Decode the `active` tracks, each of a different stream, in one pass from the container's current position.
 
-    A track stops when the caller removes it from `tracks`. Raises MediaError if the container cannot be read.
+    Yields (track, sample), or (track, error) when a track fails. `tracks` holds the tracks that the caller still wants:
+    the caller cancels a track by removing it during iteration. Raises MediaError if the container cannot be read.
     """
     reading = {track.stream: track for track in active}
     ends: dict[Any, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date

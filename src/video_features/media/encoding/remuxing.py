@@ -114,7 +114,7 @@ class CopyPlanner:
         index = self._index
         times = self._times
         self._check_not_truncated(segment)
-        wanted = FrameRange(segment, self._track.fps).indices(len(times.starts), times.start_of)
+        wanted = FrameRange(segment, self._track.fps).indices(len(times.starts), times.start_of)  # display indices
         if not wanted:
             return None
         first_pts = index.pts[index.display_order[wanted[0]]]
@@ -126,6 +126,7 @@ class CopyPlanner:
             return None
         pts, stop = self._collect_packets(keyframe, first, wanted.stop)
         start, end = times.starts[first], times.start_of(stop)
+        # A copy must start at a keyframe and include the frames that B-frames need, so it may exceed the segment.
         added_before = max(Fraction(0), times.starts[wanted[0]] - start)
         added_after = end - times.start_of(wanted.stop)
         return CopyRange(
@@ -147,6 +148,8 @@ class CopyPlanner:
 
     def _collect_packets(self, keyframe: int, first: int, stop: int) -> tuple[list[int], int]:
         """Take packets from a keyframe on, until their frames fill the display indices [first, stop) without a hole.
+
+        `keyframe` is a packet index in decoding order. `_rank` maps such an index to the frame's display index.
 
         Returns:
             The packets' PTS in decoding order, and the final `stop`, which grows if a B-frame needs a later frame.
@@ -245,7 +248,7 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
     if has_webm_alpha(source, video.stream):
         suffixes = [".mkv"]
     elif set(codecs) <= MP4_CODECS:
-        return ".mp4"
+        return ".mp4"  # known to work, so no trial is needed
     else:
         suffixes = [".mov", ".mkv"] if source.format == MP4 else [".mkv", ".mov"]
         suffixes += [*SOURCE_SUFFIXES.get(source.format, ()), ".nut", ".avi"]
@@ -361,7 +364,7 @@ def _add_streams(
     if video.stream.sample_aspect_ratio:
         streams["video"].codec_context.sample_aspect_ratio = video.stream.sample_aspect_ratio
     if _needs_display_size(video, suffix):
-        streams["video"].metadata["title"] = HEADER_PLACEHOLDER
+        streams["video"].metadata["title"] = HEADER_PLACEHOLDER  # reserves header bytes for `_write_display_size`
     # Apple's players reject FFmpeg's default tag for HEVC.
     is_hvc1 = video.codec == "hevc" and suffix in (".mp4", ".mov") and video.stream.codec_tag == "hvc1"
     if is_hvc1 or video.codec in TAG_DEPENDENT_CODECS:
@@ -393,13 +396,14 @@ def _write_display_size(path: Path, pixel_aspect: Fraction) -> None:
         assert entry is not None
         track = read_children(entry)
         video = read_children(find_matroska_track(file, 0, MATROSKA_VIDEO))
+        # The coded size and the crop margins. An absent element reads as 0.
         width, height, left, top, right, bottom = (
             int.from_bytes(video.get(name, b""), "big") for name in MATROSKA_FIELDS
         )
-        shape = Fraction(width - left - right, height - top - bottom) * pixel_aspect
-        shape = shape.limit_denominator(MAX_ASPECT_DENOMINATOR)
-        video[DISPLAY_WIDTH] = struct.pack(">Q", shape.numerator)
-        video[DISPLAY_HEIGHT] = struct.pack(">Q", shape.denominator)
+        display_aspect = Fraction(width - left - right, height - top - bottom) * pixel_aspect
+        display_aspect = display_aspect.limit_denominator(MAX_ASPECT_DENOMINATOR)
+        video[DISPLAY_WIDTH] = struct.pack(">Q", display_aspect.numerator)
+        video[DISPLAY_HEIGHT] = struct.pack(">Q", display_aspect.denominator)
         video[DISPLAY_UNIT] = ASPECT_RATIO_UNIT
         track[MATROSKA_VIDEO] = _encode_elements(video)
         del track[TRACK_NAME]

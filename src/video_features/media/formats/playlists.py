@@ -72,14 +72,17 @@ def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, w
     """
     # Remove a UTF-8 byte order mark.
     head = head.removeprefix(b"\xef\xbb\xbf").lstrip().lower()
-    message = next((text for start, text in PLAYLIST_MESSAGES.items() if re.match(start, head, re.DOTALL)), None)
+    # Each playlist format has an error message, which is raised below unless the playlist turns out to be HLS.
+    playlist_error = next(
+        (text for pattern, text in PLAYLIST_MESSAGES.items() if re.match(pattern, head, re.DOTALL)), None
+    )
     if url.partition("?")[0].lower().endswith(".m3u"):  # may be a bare list of file names
-        message = message or PLAYLIST_MESSAGES[M3U]
-    if message is None:
+        playlist_error = playlist_error or PLAYLIST_MESSAGES[M3U]
+    if playlist_error is None:  # not a playlist
         return file
     text = _decode_playlist(read_first_bytes(file, MAX_PLAYLIST_BYTES + 1), identity.location)
     if not head.startswith(b"#extm3u") or "#EXT-X-" not in text:
-        raise MediaError(f"{identity.location}: {message}")
+        raise MediaError(f"{identity.location}: {playlist_error}")
     return HlsPlaylist(text, url, identity.location, warnings)
 
 
@@ -111,8 +114,9 @@ class HlsPlaylist(io.BytesIO):
             raise KeyboardInterrupt
 
     def open_segment(self, placeholder: str, options: Mapping[str, str]) -> IO[bytes]:
-        """Open a placeholder's target at the requested offset. Remote and encrypted segments are read into memory.
+        """Open the HLS segment that FFmpeg requests. Remote and encrypted segments are read into memory.
 
+        `placeholder` is the name that replaces the segment's URI in the playlist that FFmpeg was given.
         FFmpeg prefixes an encrypted segment with `crypto+`, and passes the byte range, key and IV in `options`.
         """
         target = self._targets.get(placeholder.removeprefix("crypto+"))
@@ -136,9 +140,9 @@ class HlsPlaylist(io.BytesIO):
     def _rewrite_multivariant(self, text: str, base: str) -> bytes:
         """Reduce a multivariant playlist at the URL `base` to its best variant and that variant's audio renditions."""
         lines = _split_lines(text)
-        variants = _list_variants(lines)
-        best, best_uri = max(variants, key=lambda variant: _rank_variant(variant[0]))
-        attributes = _parse_attributes(best)
+        variants = _list_variants(lines)  # (tag line, URI) for each quality level
+        best_tag, best_uri = max(variants, key=lambda variant: _rank_variant(variant[0]))
+        attributes = _parse_attributes(best_tag)
         if len(variants) > 1:
             size = attributes.get("RESOLUTION", "the one with the highest bit rate").replace("x", "×")
             self._warnings.add(f"reading one of {len(variants)} variants, {size}; to read another, pass its playlist")
@@ -149,7 +153,7 @@ class HlsPlaylist(io.BytesIO):
             )
         inline = partial(self._inline_media_playlist, base=base)
         audio = [_replace_uris(line, inline) for line in audio]
-        return "\n".join(["#EXTM3U", *audio, best, inline(best_uri)]).encode()
+        return "\n".join(["#EXTM3U", *audio, best_tag, inline(best_uri)]).encode()
 
     def _inline_media_playlist(self, uri: str, base: str) -> str:
         """Read and rewrite the playlist of a variant or an audio rendition, and return its placeholder."""
@@ -163,6 +167,7 @@ class HlsPlaylist(io.BytesIO):
     def _rewrite_media_playlist(self, text: str, base: str) -> bytes:
         """Replace the URIs in a media playlist with placeholders. Relative URIs are resolved against `base`.
 
+        FFmpeg later passes each placeholder to `open_segment`, instead of opening the URI itself.
         A missing end tag is added, so that FFmpeg does not wait for more segments. A remote live stream is an error.
         """
         output: list[str] = []
@@ -171,6 +176,7 @@ class HlsPlaylist(io.BytesIO):
         for line in lines:
             if line.startswith(KEY_TAG):
                 self._check_no_drm(line)
+            # A line that is not a tag is a segment's URI.
             if not line.startswith("#"):
                 output.append(to_placeholder(line))
             elif line.startswith((KEY_TAG, MAP_TAG)):
@@ -208,7 +214,11 @@ class HlsPlaylist(io.BytesIO):
         return placeholder
 
     def _resolve(self, uri: str, base: str) -> str:
-        """Resolve a URI of the playlist at `base` to a path or URL. Raises MediaError if it is not allowed."""
+        """Resolve a URI of the playlist at `base` to a path or URL. Raises MediaError if it is not allowed.
+
+        A remote playlist may reference HTTP URLs or, in object storage, its own bucket. A local playlist may reference
+        only local files.
+        """
         if is_remote(base):
             url = _inherit_credentials(_join_url(base, uri), self._url)
             if is_http_url(url) or (not is_http_url(base) and _url_root(url) == _url_root(base)):

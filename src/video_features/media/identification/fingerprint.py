@@ -48,7 +48,7 @@ def is_same_content(saved: Content, current: Content) -> bool:
         return False
     if saved.sha256 is not None and current.sha256 is not None:
         return saved.sha256 == current.sha256
-    if isinstance(current, Fingerprint) and current.error is not None:
+    if isinstance(current, Fingerprint) and current.error is not None:  # the file could not be hashed
         return False
     return may_have_kept_time(saved, current)
 
@@ -62,12 +62,12 @@ def reads_most_of_file(
         settings: The recorded settings of the feature.
         seconds_read: The total length of the time ranges that are extracted, or None for the entire video.
     """
-    if (size_bytes or 0) <= SMALL_FILE_BYTES:
+    if (size_bytes or 0) <= SMALL_FILE_BYTES:  # FFmpeg reads about this much just to open a file
         return True
     if settings.get("first_clip"):
         return False
     if not duration:
-        return seconds_read is None
+        return seconds_read is None  # no estimate is possible, so only an entire video counts
     seconds = duration if seconds_read is None else seconds_read
     num_frames = settings.get("extraction_total")
     if not num_frames:
@@ -144,10 +144,11 @@ class Fingerprint:
         This also detects a swap with another file of the same size and time. A new inode number alone does not prove a
         swap, because FUSE mounts renumber files.
         """
-        if not is_unchanged(self.identity, version):
+        if not is_unchanged(self.identity, version):  # compares the size and the modification time
             return False
         if version.inode == self.identity.inode:
             return True
+        # The inode differs. Accept the file only if its ctime and its partial hash, if known, still match.
         if version.changed_ns != self.identity.changed_ns:
             return False
         sample_digest = self.digests.get("sample")
@@ -159,7 +160,10 @@ class Fingerprint:
         return self.digests[name]
 
     def _compute_digest(self, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
-        """Apply `compute` to the source's files. Returns None if they are unreadable or have changed."""
+        """Hash the source's files with `compute`. Returns None for a source that is not local.
+
+        If the files are unreadable or have changed, store the error in `self.error` and return None.
+        """
         source = self.identity.local_path
         if source is None:
             return None

@@ -103,32 +103,36 @@ class FieldCoding:
 
     @classmethod
     def detect(cls, container: Container, stream: Any) -> FieldCoding | None:
-        """Read the first packets in a separate pass. Returns None if each packet is a full frame."""
-        slices = _SliceHeaderParser.from_stream(stream)
-        if slices is None:
+        """Detect interlaced H.264 that stores each field (half a frame) in its own packet.
+
+        Reads the first packets in a separate pass. Returns None if each packet is a full frame.
+        """
+        slice_parser = _SliceHeaderParser.from_stream(stream)
+        if slice_parser is None:
             return None
         packets: list[Packet[Any]] = []
         with container.probe() as handle:
             packets += islice(iter_packets(handle, handle.streams[stream.index]), FIELD_PROBE_PACKETS)
         packets = [packet for packet in packets if packet.size]
-        frames = slices.drop_second_fields(packets)
+        frames = slice_parser.drop_second_fields(packets)
         if len(frames) == len(packets):
             return None
-        step = _median_frame_seconds(frames, stream.time_base)
+        frame_seconds = _median_frame_seconds(frames, stream.time_base)
         rate = stream.codec_context.framerate  # if the bitstream declares a rate
         # Muxing a raw stream at its frame rate gives each field the duration of a frame, which halves the speed.
-        has_half_speed = bool(rate) and abs(step * rate - 2) < TIME_SCALE_TOLERANCE
+        has_half_speed = bool(rate) and abs(frame_seconds * rate - 2) < TIME_SCALE_TOLERANCE
         # Correct the speed only if the video is the only stream. Otherwise it would lose sync with the audio.
-        is_slowed = has_half_speed and len(container.handle.streams) == 1
-        if is_slowed:
+        corrects_speed = has_half_speed and len(container.handle.streams) == 1
+        if corrects_speed:
             container.warnings.add(
                 "the timestamps give each field of the video the duration of a frame; reading it at the codec's "
                 f"{float(rate):.6g} frames per second"
             )
         if not rate:
-            rate = 1 / step if step else DEFAULT_FPS
-        time_scale = Fraction(1, 2) if is_slowed else Fraction(1)
-        return cls(Fraction(len(packets), len(frames)), Fraction(rate), time_scale)
+            rate = 1 / frame_seconds if frame_seconds else DEFAULT_FPS
+        time_scale = Fraction(1, 2) if corrects_speed else Fraction(1)
+        packets_per_frame = Fraction(len(packets), len(frames))
+        return cls(packets_per_frame, Fraction(rate), time_scale)
 
 
 def _median_frame_seconds(frames: list[Packet[Any]], time_base: Fraction) -> Fraction:
@@ -187,7 +191,11 @@ class _SliceHeaderParser:
 
     @classmethod
     def _from_sps(cls, nal_units: NalParser, bits: _BitReader) -> _SliceHeaderParser | None:
-        """Parse a sequence parameter set (ITU-T H.264, 7.3.2.1.1). Returns None if it allows only full frames."""
+        """Parse a sequence parameter set (ITU-T H.264, 7.3.2.1.1). Returns None if it allows only full frames.
+
+        Parsing slice headers needs only the bit widths of the color plane ID and of frame_num. Other values are read
+        only to skip them.
+        """
         profile = bits.read_bits(8)
         bits.read_bits(16)  # constraint flags, level
         bits.read_golomb()  # SPS ID
@@ -201,13 +209,13 @@ class _SliceHeaderParser:
             if bits.read_bits(1):  # scaling lists follow, for 4×4 and then for 8×8 blocks
                 for size in [16] * 6 + [64] * (6 if is_444 else 2):
                     _skip_scaling_list(bits, size)
-        frame_num_bits = bits.read_golomb() + 4
+        frame_num_bits = bits.read_golomb() + 4  # stored as log2_max_frame_num_minus4
         order_count_type = bits.read_golomb()
         if order_count_type == 0:
-            bits.read_golomb()
+            bits.read_golomb()  # width of the picture order count
         elif order_count_type == 1:
-            bits.read_bits(1)
-            bits.skip_golombs(2)
+            bits.read_bits(1)  # delta_pic_order_always_zero_flag
+            bits.skip_golombs(2)  # order count offsets
             cycle_length = bits.read_golomb()
             bits.skip_golombs(cycle_length)
         bits.read_golomb()  # number of reference frames

@@ -65,7 +65,7 @@ class FrameConverter:
             return
         if self._renderer.options.background is None:
             self._renderer.warn_about_transparency()
-        elif alpha_stream is None:
+        elif alpha_stream is None:  # WebM, whose alpha needs a special decoder
             self.needs_alpha_decoder = True
             # Frames from the alpha decoder always report a rotation of 0, so get the real orientation from the default
             # decoder, and cache it for that rotation.
@@ -75,7 +75,7 @@ class FrameConverter:
                 Message("{}: {background} does not support animated AVIF or HEIC", container.location),
                 hints=["remove it, or save the frames as PNG files and pass their folder"],
             )
-        else:
+        else:  # a still AVIF or HEIC image
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))
 
     def find_ignored_matrix(self, stream: Any) -> str:
@@ -92,7 +92,7 @@ class FrameConverter:
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
-        # Read the orientation again only if the rotation changes. Reading it keeps the frame in memory until the next
+        # `_display` caches (rotation, orientation). Reading the orientation keeps the frame in memory until the next
         # garbage collection, because PyAV's side data and frame refer to each other.
         if self._display is None or self._display[0] != decoded.rotation:
             self._display = (decoded.rotation, _read_orientation(decoded))
@@ -122,13 +122,13 @@ class FrameConverter:
         if _has_16_bits(decoded):
             if self._renderer.options.bit_depth is not None:
                 decoded.make_writable()  # the decoder may still use its buffer as a reference
-            self._renderer.apply_bit_depth(_color_samples(decoded))
+            self._renderer.apply_bit_depth(_color_samples(decoded))  # modifies the frame in place
         if self._renderer.needs_tone_mapping(tags):
             rgb48 = self._hdr_scaler.to_rgb(decoded, is_transposed=is_transposed, format="rgb48le", is_hdr=True)
             rgb = self._renderer.render(rgb48.to_ndarray(), tags)
         else:
             rgb = self._convert(decoded, "rgb24", is_transposed=is_transposed)
-        if self._alpha_frame is not None:
+        if self._alpha_frame is not None:  # AVIF and HEIC store alpha as a separate gray image
             alpha = self._convert(self._alpha_frame, "rgb24", is_transposed=is_transposed)[..., 0]
             rgb = self._renderer.composite(rgb, alpha)
         elif decoded.format.has_palette or any(component.is_alpha for component in decoded.format.components):
@@ -276,7 +276,10 @@ def frame_signature(decoded: VideoFrame) -> object:
 
 
 def _read_orientation(decoded: VideoFrame) -> Orientation:
-    """Decode the display matrix (a, b, c, d), which maps the pixel (x, y) to (a·x + c·y, b·x + d·y)."""
+    """Return whether to transpose a frame for display, and which array axes to flip afterward.
+
+    Both follow from FFmpeg's display matrix (a, b, c, d), which maps the pixel (x, y) to (a·x + c·y, b·x + d·y).
+    """
     try:
         matrix: Any = decoded.side_data.get("DISPLAYMATRIX")
     except ValueError:  # the frame has side data that PyAV does not know, such as EXIF
@@ -285,8 +288,8 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
         return False, ()
     a, b, _, c, d = struct.unpack("=5i", bytes(matrix)[:20])  # the first five int32 values of a 3 × 3 matrix
     is_transposed = abs(b) > abs(a)
-    down, across = (b, c) if is_transposed else (d, a)
-    flipped_axes = tuple(axis for axis, sign in enumerate((down, across)) if sign < 0)
+    vertical_scale, horizontal_scale = (b, c) if is_transposed else (d, a)
+    flipped_axes = tuple(axis for axis, sign in enumerate((vertical_scale, horizontal_scale)) if sign < 0)
     return is_transposed, flipped_axes
 
 

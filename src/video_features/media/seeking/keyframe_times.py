@@ -31,11 +31,11 @@ def report_full_decode(track: VideoFileTrack) -> None:
 
     A general reason, such as the codec, is logged only once. Unreliable timestamps cause a warning for each file.
     """
-    if track.is_picture:
+    if track.is_picture:  # a still image has no frames to skip
         return
-    kind = _find_unsupported_kind(track) or _find_need_for_every_frame(track)
-    if kind is not None:
-        log_once(Message("{keyframes}: all frames are decoded {}", kind))
+    general_reason = _find_unsupported_kind(track) or _find_need_for_every_frame(track)
+    if general_reason is not None:
+        log_once(Message("{keyframes}: all frames are decoded {}", general_reason))
     elif was_indexed(track) and get_keyframe_times(track) is None:
         track.container.warnings.add(
             Message(

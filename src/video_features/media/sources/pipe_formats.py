@@ -43,6 +43,7 @@ def read_pipe_head(file: Any, already_read: bytes) -> PipeHead:
 
     The result includes the bytes that were read. For MJPEG, any bytes before the first image are dropped.
     """
+    # Try a few bytes first, because each read blocks until a live source has sent that much.
     head = already_read + _read_exactly(file, SIGNATURE_BYTES)
     if not STREAMING_SIGNATURE.match(head):
         head += _read_exactly(file, FIRST_PROBE_BYTES)
@@ -50,12 +51,13 @@ def read_pipe_head(file: Any, already_read: bytes) -> PipeHead:
         return PipeHead(head, can_stream=True)
     if FILE_SIGNATURE.match(head) or find_archive_format(head) is not None:
         return PipeHead(head, can_stream=False)
-    while len(head) < MAX_PROBE_BYTES:  # the stream may start in the middle of a packet
-        name = "mjpeg" if MULTIPART_JPEG.match(head) else _probe_format(head)
+    # No known signature: the stream may start in the middle of a packet. Let FFmpeg probe more and more of it.
+    while len(head) < MAX_PROBE_BYTES:
+        format_name = "mjpeg" if MULTIPART_JPEG.match(head) else _probe_format(head)
         # Start exactly at an image. Otherwise, FFmpeg would read a megabyte before it recognizes the format.
-        if name in ("mjpeg", "mpjpeg") and JPEG_START in head:
+        if format_name in ("mjpeg", "mpjpeg") and JPEG_START in head:
             return PipeHead(head[head.index(JPEG_START) :], can_stream=True)
-        if name in HEADERLESS_FORMATS:
+        if format_name in HEADERLESS_FORMATS:
             return PipeHead(head, can_stream=True)
         more = _read_exactly(file, len(head) // 2)
         if not more:

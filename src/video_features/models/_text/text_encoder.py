@@ -72,6 +72,7 @@ class TextEncoder:
         self._load_options = LoadOptions(weights_key)
         self._placement = Placement(CPU, "auto" if runtime in ("auto", "openvino") else "torch")
         digests = [get_file_digests(file, with_git_blob=False, reread=False).sha256 for file in files]
+        # The key for the disk cache, which lets later runs skip loading the PyTorch text model (the tower).
         self._key = json.dumps(["text", digests, weights_key, variant, code_digest(__name__), get_library_versions()])
         calibration, self._padding = load_or_compute([self._key, "calibration and padding"], self._inspect_tower)
         self.calibration = Calibration(**calibration)

@@ -117,6 +117,7 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
     if problems:
         raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}")
     check_finite({name: tensor for name, tensor in state.items() if name not in report["unexpected_keys"]}, path)
+    # Any remaining mismatch is in the classifier, which the check above ignored.
     classifier_problems = _describe_report(report, config.model_type)
     if classifier_problems:
         check_classifier_unused(path, CLASSIFIER_MODULES, classifier_problems)
@@ -155,19 +156,23 @@ def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict
 
 
 def _describe_report(report: dict[str, Any], model_type: str, ignored: Sequence[str] = ()) -> str:
-    """Describe the tensors that did not fit, except in the submodules `ignored`. Returns "" if there are none."""
-    found = {
+    """Summarize the mismatched tensors in a `from_pretrained` loading report, or return "" if there are none.
+
+    Unused tensors and tensors in the `ignored` submodules are left out.
+    """
+    texts_by_problem = {  # {problem: {tensor name: text for the message}}
         "missing": {key: key for key in report["missing_keys"]},
         "unexpected": {key: key for key in report["unexpected_keys"]},
         "wrong shape": {
-            key: f"{key} {tuple(shape)}, expected {tuple(own)}" for key, shape, own in report["mismatched_keys"]
+            key: f"{key} {tuple(shape)}, expected {tuple(expected)}"
+            for key, shape, expected in report["mismatched_keys"]
         },
     }
     problems = []
-    for label, texts in found.items():
+    for problem, texts in texts_by_problem.items():
         listed = sorted(texts[key] for key in texts if not _is_unused(key, model_type) and not is_within(key, ignored))
         if listed:
-            problems.append(f"{label}: {', '.join(listed[:MAX_LISTED_TENSORS])}")
+            problems.append(f"{problem}: {', '.join(listed[:MAX_LISTED_TENSORS])}")
     return "; ".join(problems)
 
 
@@ -178,7 +183,7 @@ def get_model_class(config: Any) -> Any:
 
 
 def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
-    """Run the model on the meta device, and return the layouts of the requested `output`.
+    """Run the model on the meta device, and return the shape and token arrangement of `output`.
 
     `output` is "embedding" for the text-aligned embedding, "layers" for all hidden states, "tokens" for the final
     tokens with their grid positions, or "sequence" for the final tokens without positions.
@@ -259,6 +264,10 @@ class VisualEncoder(nn.Module):
         return {"": self.model}
 
     def forward(self, pixels: Tensor) -> tuple[Tensor, Tensor | None]:
+        """Map images or clips to (pooled features, values for predictions or None).
+
+        The second value is the text-aligned embedding for zero-shot classification, or the classifier's logits.
+        """
         selection = self._selection
         if selection.pool == "embedding":
             embeddings = _compute_embeddings(self.model, pixels)
@@ -271,7 +280,8 @@ class VisualEncoder(nn.Module):
         # A fine-tuned VideoMAE normalizes the mean of its tokens, not each token.
         if selection.pool == "mean" and not selection.has_layers and getattr(self.model, "fc_norm", None) is not None:
             pooled = self.model.fc_norm(pooled)
-        return pooled, self._compute_logits(pixels, states[0]) if self._predict else None
+        logits = self._compute_logits(pixels, states[0]) if self._predict else None
+        return pooled, logits
 
     def _compute_layers(self, pixels: Tensor) -> list[Tensor]:
         """Return the selected hidden states.
@@ -344,6 +354,11 @@ class AudioEncoder(nn.Module):
         return {"model.encoder" if self._model_type == "whisper" else "": self.model}
 
     def forward(self, inputs: Tensor) -> tuple[Tensor, Tensor | None]:
+        """Map a batch of audio inputs to (features, values for predictions or None).
+
+        The second value is CLAP's embedding for zero-shot classification, or AST's logits. Speech encoders return their
+        last hidden state or the selected layers, and None.
+        """
         if self._model_type == "clap":
             # CLAP takes a flag for audio that is longer than its input. Our windows never are.
             is_longer = torch.zeros(len(inputs), 1, dtype=torch.bool, device=inputs.device)

@@ -67,11 +67,13 @@ def open_model_file(argument: str) -> CustomFeature:
         raise SettingsError(f"{match['path']}: the model file cannot be read ({error.strerror})") from error
     module, folders = _run_file(path, source)
     class_name = _choose_class(module, match["path"], match["class_name"])
-    imports = _hash_imports(path, source, folders)
-    file = ModelFile(path, source, class_name, sorted(imports.values()))
-    identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **imports})
+    import_digests = _hash_imports(path, source, folders)
+    file = ModelFile(path, source, class_name, sorted(import_digests.values()))
+    # Hash the code, file by file and as a whole, so that outputs of an edited model are recognized.
+    identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **import_digests})
     digest = short_hash(repr((source, class_name, file.imports)), 16)
-    return CustomFeature(getattr(vars(module)[class_name], "name", ""), file.load_family, digest, argument, identity)
+    feature_name = getattr(vars(module)[class_name], "name", "")
+    return CustomFeature(feature_name, file.load_family, digest, argument, identity)
 
 
 @dataclass(frozen=True)
@@ -148,8 +150,11 @@ def _hash_file(file: Path) -> str:
 
 
 def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
-    """Return the name of the family's class. `requested` is a class name, a feature name, or None."""
-    families = _find_families(module)
+    """Return the name of the model class to use from a user's file. Raises SettingsError unless exactly one fits.
+
+    `requested` is a class name, a feature name, or None.
+    """
+    families = _find_families(module)  # {class name: model class}, including imported classes
     if requested is not None and requested in families:
         return requested
     defined = [name for name, cls in families.items() if cls.__module__ == module.__name__]
@@ -189,6 +194,7 @@ def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> dict[st
     Raises SettingsError if Python has already imported another file under the same name, or an older version of the
     file, because the digest would then not describe the code that runs.
     """
+    # `_imported_digests` remembers, for the whole process, the digest that each file had when it was imported.
     digests = {}
     for name, file in _find_imports(path, source, folders).items():
         digest = _hash_file(file)

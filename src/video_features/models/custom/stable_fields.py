@@ -39,6 +39,7 @@ def make_stable_dataclass(cls: Any) -> type:
     """Rebuild a user's dataclass without the inherited fields that are newer than `stable_fields.json`.
 
     The generated methods of the result, such as `__init__`, are then the same in every release of this package.
+    This keeps the hash of a user's model, and so its saved outputs, valid when a release adds a field.
     """
     namespace = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, "__annotations__": {}}
     for name in _list_stable_names(cls):

@@ -108,9 +108,9 @@ class PeAudioVideo(TransformersModel):
                 Message("{extraction_total} does not apply to audio"),
                 hints=[either("remove it", Hint("give {modality}", modality="video"))],
             )
-        size = settings.stack_size or 1
+        frames_per_clip = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
-        self.window = Window(size, settings.step_size or size, settings.tail)
+        self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, settings.tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
             settings = replace(settings, channels="mean")

@@ -39,17 +39,20 @@ class LoudnessMeter:
         self._pending_key = (0, 0, 0, "")  # the step index, sample rate, channel count and layout of `_pending`
 
     def add(self, chunk: AudioChunk) -> None:
-        """Divide a chunk among the steps that it spans. A step is measured when the next step begins."""
+        """Split a chunk of audio at the boundaries of the time steps, and buffer the pieces.
+
+        `_flush` measures the loudness of the buffered audio whenever the time step or the audio format changes.
+        """
         waveform = chunk.waveform
         start_sample = 0
         step = self._find_step(chunk.seconds)
         while start_sample < len(waveform):
             step_end = self._origin + (step + 1) * self.step_seconds
             stop_sample = math.ceil((step_end - chunk.seconds) * chunk.rate)
-            key = (step, chunk.rate, waveform.shape[1], chunk.layout)
-            if key != self._pending_key:
+            step_and_format = (step, chunk.rate, waveform.shape[1], chunk.layout)
+            if step_and_format != self._pending_key:
                 self._flush()
-                self._pending_key = key
+                self._pending_key = step_and_format
             self._pending.append(waveform[start_sample:stop_sample])
             start_sample = stop_sample
             step += 1

@@ -67,13 +67,14 @@ class Raft(nn.Module):
 
     def forward(self, pair: tuple[tuple[Tensor, Tensor], tuple[Tensor, Tensor]]) -> tuple[Tensor, None]:
         """Encodings of both frames → flow (B, 2, H', W') in pixels, and None instead of logits."""
-        (first, context), (second, _) = pair
+        (first, context), (second, _) = pair  # each encoding is (feature map, context map)
         block = self.model.corr_block
         correlations = CorrelationPyramid(first, second, block.num_levels, block.radius)
         update = self.model.update_block
         hidden = context[:, : update.hidden_state_size].tanh()
         context = context[:, update.hidden_state_size :].relu()
         grus = [ConditionedGru(gru, context) for gru in update.recurrent_block.children()]
+        # `target` is each pixel's estimated position in the second frame, so the flow is `target - origin`.
         origin = target = coords_grid(first)  # (B, 2, H'/8, W'/8), in pixels of the feature maps
         for _ in range(self.updates):
             motion = update.motion_encoder(target - origin, correlations.look_up(target))
@@ -140,14 +141,15 @@ class CorrelationPyramid:
     """
 
     def __init__(self, first: Tensor, second: Tensor, num_levels: int, radius: int) -> None:
+        """Correlate all pixel pairs of two feature maps (B, C, H, W), and pool the result into a pyramid."""
         _, channels, height, width = first.shape
         # Scale before the matrix product. Scaling the product would copy it, which takes 4 GB at 1080p.
         first = first / math.sqrt(channels)
         maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel
         # The offsets of the points that `look_up` samples around a target
-        steps = torch.arange(-radius, radius + 1, device=first.device)
-        window = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
-        self._num_points = len(steps) ** 2
+        offsets = torch.arange(-radius, radius + 1, device=first.device)
+        window = torch.stack(torch.meshgrid(offsets, offsets, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
+        self._num_points = len(offsets) ** 2
         # (maps, scale, shift) per level. `target * scale + shift` gives the window's points for `grid_sample`.
         self._levels: list[tuple[Tensor, Tensor, Tensor]] = []
         for level in range(num_levels):
@@ -155,9 +157,9 @@ class CorrelationPyramid:
                 maps = avg_pool2d(maps, 2)
             height, width = maps.shape[2:]
             # The size of a pixel in the coordinates of `grid_sample`, which span [-1, 1]
-            sides = [torch.full((1,), 2 / (side - 1), device=first.device) for side in (width, height)]
-            pixel = torch.cat(sides).repeat(self._num_points)
-            self._levels.append((maps.float(), pixel / 2**level, pixel * window - 1))
+            pixel_sides = [torch.full((1,), 2 / (side - 1), device=first.device) for side in (width, height)]
+            pixel_size = torch.cat(pixel_sides).repeat(self._num_points)
+            self._levels.append((maps.float(), pixel_size / 2**level, pixel_size * window - 1))
 
     def look_up(self, target: Tensor) -> Tensor:
         """Return the correlations (B, levels · points, h, w) in a window around each pixel's target (B, 2, h, w)."""
@@ -197,6 +199,7 @@ def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]
     factories = {name: raft_small if small else raft_large for name, small in others.items()}
     variants = ModelVariants("finetuned_on", factories)
     if has_component(state, "fnet"):  # only the authors' checkpoints have this submodule
+        # The name tables include the prefix that `DataParallel` added to the authors' tensors. Compare without it.
         aliases = {alias.removeprefix("module."): name.removeprefix("module.") for alias, name in ALIASES.items()}
         load_state_dict_strict(
             model,

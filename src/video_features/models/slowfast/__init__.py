@@ -157,7 +157,7 @@ class SlowFastFamily(ClipModel):
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)
         self.architecture = settings.model_name.partition(".")[0]  # without the suffix ".pyslowfast"
-        if self.architecture == SLOW:
+        if self.architecture == SLOW:  # the slow pathway alone
             if settings.preprocessing == HERO:
                 raise SettingsError(
                     Message("{preprocessing} does not apply to {}", SLOW, preprocessing=HERO), hints=["leave it out"]
@@ -168,7 +168,8 @@ class SlowFastFamily(ClipModel):
         else:
             self.frames = ARCHITECTURES[self.architecture].get("frames", FRAMES)
             self.sampling_rate = SAMPLING_RATE
-        self.clip_length = self.frames * self.sampling_rate
+        self.clip_length = self.frames * self.sampling_rate  # the model takes every `sampling_rate`-th frame
+        # HERO is a video-language model whose published SlowFast features use their own preprocessing.
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
         self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
         super().__init__(settings, predict=predict)  # needs `clip_length`, the default of `stack_size`

@@ -102,6 +102,7 @@ class Transcriber:
         attempts: list[_Attempt] = []
         for start in range(0, len(tasks), size):
             attempts += self._attempt(session, tasks[start : start + size], size)
+        # Transcribe the parts of all split windows together. Below, each window takes its own results, in order.
         parts = [part for attempt in attempts for part in attempt.parts]
         part_results = iter(self._transcribe(session, parts, size) if parts else ())
         results = []
@@ -118,26 +119,32 @@ class Transcriber:
         """Detect the languages of one batch of windows, and decode each window that has a single language.
 
         For a window with several languages or a failed text, the result lists the parts to transcribe instead.
+        `size` is the batch size.
         """
         decoder = BatchDecoder(session, self.vocabulary, [task.spectrogram for task in tasks], size)
-        probabilities, no_speech = decoder.classify()
+        language_probabilities, no_speech_probabilities = decoder.classify()
         detected = [WindowLanguages([]) for _ in tasks]
+        # Detection is needed only if the model is multilingual and the language is not known yet.
         if self.vocabulary.languages and tasks[0].language is None:
             detector = LanguageDetector(session, self.vocabulary, self.compute_spectrogram, size)
-            detected = detector.detect(decoder, [task.window for task in tasks], probabilities)
-            # Use the language token of each window's first part. Windows with more parts are not decoded here.
+            detected = detector.detect(decoder, [task.window for task in tasks], language_probabilities)
+            # A part is (audio, language token). Use the first part's token: windows with more parts are skipped below.
             tasks = [replace(task, language=found.parts[0][1]) for task, found in zip(tasks, detected, strict=True)]
-        mixed = {row for row, found in enumerate(detected) if len(found.parts) > 1}
-        hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=mixed)
+        multilingual_rows = {row for row, found in enumerate(detected) if len(found.parts) > 1}
+        hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=multilingual_rows)
         attempts = []
         for row, (task, hypothesis, found) in enumerate(zip(tasks, hypotheses, detected, strict=True)):
-            if row in mixed or _is_invented(task.window, hypothesis, float(no_speech[row])):
+            if row in multilingual_rows or _is_invented(task.window, hypothesis, float(no_speech_probabilities[row])):
                 hypothesis = Hypothesis(is_complete=True)  # an empty text
             attempts.append(self._review(task, hypothesis, found))
         return attempts
 
     def _review(self, task: _Task, hypothesis: Hypothesis, languages: WindowLanguages) -> _Attempt:
-        """Convert a window's text to words. If the window has several languages or has failed, also split it."""
+        """Convert a window's text to words. If the window has several languages or has failed, also split it.
+
+        The result's `parts` are the shorter windows to transcribe instead, and `doubtful` lists the time spans whose
+        language is uncertain.
+        """
         words = self._to_words(task, hypothesis)
         attempt = _Attempt(words, doubtful=[task.get_part_span(part) for part in languages.doubtful])
         if len(languages.parts) > 1:
@@ -161,7 +168,8 @@ class Transcriber:
     def _should_retry(self, window: SpeechWindow, hypothesis: Hypothesis, depth: int) -> bool:
         """Return whether to split the window and try again, because its text loops, is cut off, or skips speech.
 
-        Translations are not checked for skipped speech, because they need not follow the audio closely.
+        Translations are not checked for skipped speech, because they need not follow the audio closely. `depth` is how
+        often this audio has been split already.
         """
         if len(window.samples) < MIN_RETRY_WINDOW:
             return False
@@ -171,6 +179,7 @@ class Transcriber:
             return depth < MAX_RETRY_DEPTH or len(window.regions) > 1
         if depth >= MAX_RETRY_DEPTH or self.translate or not hypothesis.tokens:
             return False
+        # Speech that the decoder's cross-attention passed over is probably missing from the text.
         unattended = measure_unattended_speech(np.stack(hypothesis.attention), list_speech_frames(window.regions))
         return unattended > MAX_UNATTENDED_SPEECH
 
@@ -178,7 +187,11 @@ class Transcriber:
         return replace(task, window=window, spectrogram=self.compute_spectrogram(window.samples), **changes)
 
     def _to_words(self, task: _Task, hypothesis: Hypothesis) -> TimedEmbedding:
-        """Group the tokens into words, and return the time span and the probability of each."""
+        """Group the tokens into words, and align them with the audio. May truncate `hypothesis` in place.
+
+        The result holds the window's time span, each word's mean token probability (words, 1), and each word's time
+        span with its text.
+        """
         window = task.window
         frames = list_speech_frames(window.regions)
         # The alignment needs at least one encoder frame (20 ms) for each token, and one for the end token.

@@ -99,13 +99,13 @@ class DatasetSink:
                 ),
                 hints=["choose another output folder"],
             )
-        if self.format.commit is None:  # without a manifest, shards need not share a schema
+        if self.format.commit is None:  # only a format with a manifest, such as Lance, needs one schema for all shards
             return
-        if (
-            saved_video.entry.fits_any_schema or saved_video.entry.metadata.is_from_video_model
-        ):  # `write` checks each video
+        # An empty output or a `VideoModel` gives no shapes to compare in advance. `write` checks each video instead.
+        if saved_video.entry.fits_any_schema or saved_video.entry.metadata.is_from_video_model:
             return
         saved_shapes = [tuple(shape[1:]) for shape in saved_video.entry.metadata.shapes.values()]
+        # Older releases saved token grids as flat sequences. `write` flattens new grids to match.
         sequence_shapes = [_flatten_grid(shape, provenance) for shape in shapes if shape is not None]
         if shapes and saved_shapes not in (list(shapes), sequence_shapes):
             raise SettingsError(
@@ -156,6 +156,7 @@ class DatasetSink:
         return FileStaging(partial(self.storage.temporary_path, self.record(name, provenance)), stream_to_files=True)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
+        """Save one video's features, with checksums, as a file of their own, which is later packed into a shard."""
         # Arrays that were streamed to temporary files are deleted with the staging area. The result must then read them
         # from the dataset instead.
         is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)
@@ -168,7 +169,8 @@ class DatasetSink:
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
-        video = ShardVideo.from_entry(self.record(name, metadata.provenance), entry)
+        file = self.record(name, metadata.provenance)
+        video = ShardVideo.from_entry(file, entry)
         with self._keeping_one_schema(video), self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
         self.get_dataset(metadata.provenance).add_unpacked(video.file)
@@ -191,7 +193,8 @@ class DatasetSink:
             sequence_shape = _flatten_grid(shape[1:], provenance)
             if list(sequence_shape) == saved_entry.metadata.shapes.get(key, [])[1:]:
                 values[key] = values[key].reshape(len(features), *sequence_shape)
-        if all(values[key].shape == shape for key, shape in features.shapes.items()):
+        is_unchanged = all(values[key].shape == shape for key, shape in features.shapes.items())
+        if is_unchanged:
             return features
         if not self._has_warned_about_grids:
             self._has_warned_about_grids = True
@@ -211,6 +214,7 @@ class DatasetSink:
         writing, so that at least one worker sees the other's video.
         """
         entry = video.entry
+        # No check is needed if the format allows mixed shapes, the model's shapes are fixed, or the output is empty.
         if not self.format.has_schema or not entry.metadata.may_vary_in_shape or entry.fits_any_schema:
             yield
             return
@@ -221,7 +225,7 @@ class DatasetSink:
         if first is not None:
             _check_same_schema(entry, [first], self.format)
         yield
-        if key not in self._first_entries:
+        if key not in self._first_entries:  # no reference entry is cached yet for this dataset and these settings
             try:
                 _check_same_schema(entry, self._iter_table_entries(provenance), self.format)
             except OutputError:
@@ -237,7 +241,10 @@ class DatasetSink:
         return next(self._iter_table_entries(provenance), None)
 
     def _iter_table_entries(self, provenance: Provenance) -> Iterator[ShardEntry]:
-        """Yield the entries whose schema a new video must match: all unpacked videos, and one packed video."""
+        """Yield the entries whose schema a new video must match: all unpacked videos, and one packed video.
+
+        An unpacked video still has a file of its own, whereas a packed video has been merged into a shard.
+        """
         fingerprint = provenance.get_fingerprint()
 
         def decides_schema(entry: ShardEntry) -> bool:

@@ -22,14 +22,19 @@ MAX_FOOTER_INDEX_BYTES = 70_000_000
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
-    text = index.encode()
-    is_in_footer = len(text) <= MAX_FOOTER_INDEX_BYTES
+    """Write videos to a Parquet shard, along with `index`, the serialized list of the shard's contents.
+
+    The index normally goes into the footer's metadata. If it is too large for that, it is written after the last row
+    group, and the footer stores its offset and length.
+    """
+    index_bytes = index.encode()
+    is_in_footer = len(index_bytes) <= MAX_FOOTER_INDEX_BYTES
     writer: pq.ParquetWriter | None = None
     with path.open("xb") as file:
         try:
             for table in iter_arrow_tables(videos):
-                if writer is None:
-                    schema = table.schema.with_metadata({FOOTER_INDEX_KEY: text} if is_in_footer else None)
+                if writer is None:  # the first table determines the schema
+                    schema = table.schema.with_metadata({FOOTER_INDEX_KEY: index_bytes} if is_in_footer else None)
                     writer = pq.ParquetWriter(
                         file,
                         schema,
@@ -40,8 +45,8 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
                 if len(table):
                     writer.write_table(table.cast(writer.schema), row_group_size=len(table))
             if writer is not None and not is_in_footer:
-                writer.add_key_value_metadata({FOOTER_POSITION_KEY: f"{file.tell()} {len(text)}"})
-                file.write(text)
+                writer.add_key_value_metadata({FOOTER_POSITION_KEY: f"{file.tell()} {len(index_bytes)}"})
+                file.write(index_bytes)
         finally:
             if writer is not None:
                 writer.close()

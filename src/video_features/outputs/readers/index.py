@@ -90,16 +90,16 @@ class OutputIndex:
 
     def _get_names_near(self, name: str) -> VideoNames:
         """Return a name matcher for only the videos that `name` may refer to. Indexing all videos would be slower."""
-        if self.listing.is_complete:
+        if self.listing.is_complete:  # all outputs are already grouped by video, so use the full matcher
             return self._names
         lookup = self.listing.lookup
-        positions = lookup.find_names(list_lookup_names(name))
+        positions = lookup.find_names(list_lookup_names(name))  # indices of the candidate outputs
         file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
         if file is not None and not lookup.find_recorded_path(file.identity.address):
             # The file may have been extracted through a symlink with another name.
             positions += lookup.find_size_and_time(file.size_bytes, file.modified_ns)
         videos = self.listing.list_videos(positions)
-        if self.listing.is_complete:  # there were so many candidates that all outputs were grouped
+        if self.listing.is_complete:  # `list_videos` groups all outputs if there are many candidates
             return self._names
         return VideoNames(videos)
 
@@ -195,23 +195,26 @@ class OutputIndex:
         SettingsError for an ambiguous path.
         """
         videos_by_path: dict[str, list[SavedVideo]] = {}
-        foreign: dict[str, str] = {}  # {path of a video: the path in the table that shares only its end}
+        partial_matches: dict[str, str] = {}  # {video's path: the table's path that shares only its end}
         for path, match in self.match_all(paths).items():
             match.check_unambiguous(path)
             videos_by_path[path] = match.videos
             if not match.is_foreign:
                 continue
+            # Only the last components match. Two different paths must not claim one video in this way.
             video = match.videos[0].path
             displayed = display_location(path)
-            other = foreign.setdefault(video, displayed)
-            if other != displayed:
+            first_match = partial_matches.setdefault(video, displayed)
+            if first_match != displayed:
                 raise SettingsError(
-                    f"{other} and {displayed} may both be {video}; use that path, "
+                    f"{first_match} and {displayed} may both be {video}; use that path, "
                     "and remove the rows with the other name"
                 )
-        if foreign:
-            video, path = map(escape_unprintable, min(foreign.items()))
-            log.warning("found %s in another folder, such as %s at %s", pluralize(len(foreign), "video"), path, video)
+        if partial_matches:
+            video, path = map(escape_unprintable, min(partial_matches.items()))
+            log.warning(
+                "found %s in another folder, such as %s at %s", pluralize(len(partial_matches), "video"), path, video
+            )
         return videos_by_path
 
     def load(
@@ -264,23 +267,24 @@ class OutputIndex:
         return selected
 
     def select_embeddings(self, feature: str | None = None) -> dict[str, FeatureSet]:
-        """Like `select`, for the outputs that have embeddings. Raises OutputError if there are none."""
+        """Return the outputs of `feature` that have embeddings, by model. Raises OutputError if there are none."""
         selected = self.select(feature)
         if embeddings := _keep_embeddings(selected):
             return embeddings
-        models = list(_keep_embeddings(self._feature_sets))
+        # The rest only chooses the most helpful error message.
+        usable_models = list(_keep_embeddings(self._feature_sets))
         unusable = " and ".join(dict.fromkeys(feature_set.videos[0].feature for feature_set in selected.values()))
-        if unusable and models:
+        if unusable and usable_models:
             raise OutputError(
-                f"{self.name}: the outputs of {unusable} have no embeddings; choose {' or '.join(models)}"
+                f"{self.name}: the outputs of {unusable} have no embeddings; choose {' or '.join(usable_models)}"
             )
         if unusable:
             raise OutputError(
                 f"{self.name}: no saved features with embeddings, only {unusable}; first extract some from the videos, "
                 "for example with `video-features extract dinov2`"
             )
-        if models:
-            raise OutputError(f"{self.name}: no outputs of {feature!r}, only of {', '.join(models)}")
+        if usable_models:
+            raise OutputError(f"{self.name}: no outputs of {feature!r}, only of {', '.join(usable_models)}")
         raise OutputError(
             f"{self.name}: no saved features with embeddings; if these are videos, first run "
             "`video-features extract` on them (for FVD, `extract --recipe fvd`), and pass its output folder here"
@@ -318,15 +322,18 @@ class OutputIndex:
         return self.listing.get_video(output)
 
     def without_stray_arrays(self, *, of_any_model: bool = False) -> OutputIndex:
-        """Return an index without the arrays that lack metadata, if the same model also has outputs with metadata.
+        """Return an index without stray arrays, and log a warning if there are any.
 
-        With `of_any_model`, an output with metadata from any model is enough. Logs a warning if arrays are left out.
+        A stray array has no metadata that names its video, although other outputs of the same model do. With
+        `of_any_model`, those other outputs may be from any model.
         """
-        regular_models = {output.model_label for output in self.listing.outputs if output.entry.names_video}
+        models_with_metadata = {output.model_label for output in self.listing.outputs if output.entry.names_video}
         kept, strays = [], []
         for output in self.listing.outputs:
-            is_beside_regular = bool(regular_models) if of_any_model else output.model_label in regular_models
-            if is_beside_regular and not output.entry.names_video:
+            expects_metadata = (
+                bool(models_with_metadata) if of_any_model else output.model_label in models_with_metadata
+            )
+            if expects_metadata and not output.entry.names_video:
                 strays.append(output)
             else:
                 kept.append(output)

@@ -24,8 +24,9 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
     schema = pa.schema({name: pa.type_for_alias(ARROW_TYPES[kind]) for name, kind in header.types.items()})
     records = (_to_record(row, header) for row in rows)
-    sizes = []
+    group_sizes_bytes = []
     with tempfile.TemporaryFile() as spool:
+        # First pass: spool each row group as a Parquet file of its own, and widen the schema to fit it.
         while group := list(islice(records, ROW_GROUP_SIZE)):
             try:
                 table = pa.Table.from_pylist(group)
@@ -35,10 +36,11 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
                 raise SettingsError(f"a Parquet column holds one type ({reason}); save as CSV or JSON") from None
             buffer = pa.BufferOutputStream()
             pq.write_table(table, buffer)
-            sizes.append(spool.write(buffer.getvalue()))
+            group_sizes_bytes.append(spool.write(buffer.getvalue()))
+        # Second pass: read the groups back, and cast them to the final schema.
         spool.seek(0)
         with pq.ParquetWriter(file, schema) as writer:
-            for size in sizes:
+            for size in group_sizes_bytes:
                 writer.write_table(pq.ParquetFile(pa.BufferReader(spool.read(size))).read().cast(schema))
 
 

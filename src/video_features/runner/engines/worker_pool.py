@@ -97,19 +97,19 @@ class WorkerPool(ABC, Generic[W]):
 
     def _handle_outcomes(self, worker: W, task: Task, outcomes: list[Outcome]) -> None:
         """Complete a task. If it failed and `worker` may be at fault, queue the task for another worker instead."""
-        outcomes = self._attribute(outcomes, worker)
+        outcomes = self._attribute(outcomes, worker)  # adds a remote worker's name
         failure = next(filter(may_be_workers_fault, outcomes), None)
         if failure is None:
             has_succeeded = any(outcome.status == "done" for outcome in outcomes)
             if has_succeeded:
-                worker.clear_record()
+                worker.clear_record()  # its earlier failures no longer count against it
             # A success here shows that any workers that failed this task earlier were at fault.
             self._complete(task, outcomes, is_workers_fault=has_succeeded)
             return
         self._retries.note_failure(task, worker, describe_cause(failure))
         if self._retries.has_untried(task, self._list_usable_workers()):
             log.debug("%s; trying another %s than %s", failure.reason, self.worker_name, worker.name)
-            # An entry in `_deaths` marks the task as a retry.
+            # `_deaths` counts the workers that a task may have killed. Any entry, even 0, marks the task as a retry.
             self._deaths.setdefault(task.index, 0)
             self._retries.extend([task])
         else:
@@ -152,7 +152,7 @@ class WorkerPool(ABC, Generic[W]):
         """
         retried: list[Task] = []
         for task in tasks:
-            self._deaths.setdefault(task.index, 0)
+            self._deaths.setdefault(task.index, 0)  # how many workers this task may have killed
             if task in suspects:
                 self._deaths[task.index] += 1
                 self._retries.note_failure(task, worker, f"it died: {cause}")

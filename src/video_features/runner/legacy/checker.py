@@ -48,6 +48,7 @@ def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
         defect = find_decoding_defect(probe, metadata)
         if defect:
             return f"an older release read this file incorrectly ({defect})"
+    # A correction is a bug fix that is newer than the output. `changes` tests whether it affects this video.
     for correction in list_missing_corrections(probe.extractor, metadata):
         # A check that fails is no evidence of a defect.
         with log_and_ignore(Exception, log, "Cannot check whether %s", correction.defect):

@@ -67,14 +67,18 @@ def has_legacy_ranges(metadata: Mapping[str, Any]) -> bool:
 
 
 def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
-    """Return the first stored time range whose embeddings would get different frames under the current rule."""
+    """Return the first time range of a legacy output for which this release selects other frames, or None.
+
+    Older releases had other rules for which frames belong to a time range. Each range is sampled twice, with the
+    current and the legacy rule, and the frame indices are compared.
+    """
     # With the `segments` setting, sampling restarts in each segment. Otherwise there is a single time range.
     has_own_grid = "segments" in metadata["source"]
     segments = [source.segment]
     if has_own_grid:
         segments = [make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end]
     get_times: Callable[[ReadOptions], FrameTimes] = source.read_frame_times
-    if not source.identity.is_stills:
+    if not source.identity.is_stills:  # a video file, as opposed to images
         get_times = partial(_read_presentation_times, source.identity)
     with log_and_ignore(MediaError, log, "Cannot compare the ranges"):  # the file may be damaged outside the ranges
         for segment in segments:

@@ -101,7 +101,8 @@ class PreparedRun:
 def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     """Check a request, create its output folder, download its weights and list its videos.
 
-    The cheap checks come first. A failure leaves no new folders behind. See `Job` for `checks_paths`.
+    The cheap checks come first. A failure leaves no new folders behind. With `checks_paths`, MediaError is raised
+    before any download if none of the input paths exists.
     """
     request, folders = resolve_folders(request.with_segmenting_features())
     run = request.run
@@ -122,13 +123,15 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             check_inputs_before_download(request.videos, extractors)
         sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
         config.with_weights(extractors)  # downloads and verifies the checkpoints
+        # For users' own models, find which versions of their code count as the same model, and pass that to workers.
         link_code_versions(extractors, sink, run)
-        config = replace(config, tracked={one.name: one.vf_tracked for one in extractors if one.vf_tracked is not None})
-        known = None if sink.root is None else KnownVideos(run, features)
-        decider = UpdateDecider(extractors, sink, run, known)
+        tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}
+        config = replace(config, tracked=tracked)
+        known_videos = None if sink.root is None else KnownVideos(run, features)
+        decider = UpdateDecider(extractors, sink, run, known_videos)
         _check_models(run, extractors, devices)
         first_runs = _list_first_runs(extractors, devices)
-        if sink.root is None:
+        if sink.root is None:  # nothing is saved
             check_needs_no_files(run, extractors)
             run_log = None
         else:

@@ -47,6 +47,7 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
                     continue  # the video has valid outputs; a run with conflicting settings logged the failure
                 reason = strip_location(logged.reason, logged.location)
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
+            # A video without outputs is pending, unless the feature does not apply to it (no audio, for example).
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
                 pending.append(expected)
         yield from _iter_pending(index, group, pending)
@@ -70,14 +71,15 @@ def _iter_pending(index: OutputIndex, group: RunGroup, pending: Sequence[Expecte
 
 def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> Iterator[Task]:
     """Yield a task for each video, with its current path and its existing or future output name."""
-    by_run = defaultdict[int, list[ExpectedVideo]](list)
+    unnamed_by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
         task = _create_task_without_naming(expected)
         if task is None:
-            by_run[id(expected.run)].append(expected)
+            unnamed_by_run[id(expected.run)].append(expected)
         else:
             yield task
-    for group in by_run.values():
+    # The remaining videos get the output names that their run would choose.
+    for group in unnamed_by_run.values():
         run = group[0].run
         names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders, run.videos or ())
         yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
@@ -99,6 +101,7 @@ def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
         return Task(video, 0, name, identify(video.path))
     if saved_video is None or not saved_video.sources[0].metadata.is_local:
         return None
+    # A local video with outputs: identify the file at its current path, and keep the name of its outputs.
     (task,) = iter_tasks([replace(video, source=saved_video.path)], RunSettings())
     return task if task.error else replace(task, name=name)
 

@@ -63,7 +63,7 @@ class TableCache(Generic[Row]):
         self._rows = {key: row for key, row in self._rows.copy().items() if key in keys}
 
     def read_new_files(self) -> None:
-        """Pick up the rows that other processes have saved."""
+        """Load the cache files that other processes have saved. A row's first field is its key."""
         for path in sorted(set(self._folder.glob(f"{self._name}-*.zip")) - self._files):
             try:
                 rows = self._read_file(path)
@@ -83,6 +83,7 @@ class TableCache(Generic[Row]):
 
     def save(self) -> None:
         """Write the new rows. Rewrite the whole table if most saved rows are obsolete, or it has too many files."""
+        # `_num_saved` counts all rows on disk, whereas `_rows` holds only the current rows.
         is_mostly_obsolete = self._num_saved > 2 * len(self._rows)
         if not self._unsaved and not is_mostly_obsolete:
             return
@@ -90,9 +91,9 @@ class TableCache(Generic[Row]):
         unsaved, self._unsaved = self._unsaved, {}
         try:
             if is_mostly_obsolete or len(self._files) >= MAX_FILES:
-                replaced, self._files, self._num_saved = self._files, set(), 0
+                old_files, self._files, self._num_saved = self._files, set(), 0
                 self._write_file(list(self._rows.values()))
-                for path in replaced:
+                for path in old_files:
                     remove_temporary(path)
             else:
                 self._write_file(list(unsaved.values()))
@@ -110,6 +111,7 @@ class TableCache(Generic[Row]):
         return rows
 
     def _write_file(self, rows: Sequence[Row]) -> None:
+        """Save rows as a new ZIP file in the cache, with one member for each column of each batch of rows."""
         if not rows:
             return
         # Keep the folder private, because the cache may describe files that other users must not read.

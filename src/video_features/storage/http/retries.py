@@ -75,6 +75,7 @@ def call_with_retries(
     host = url_host(url)
     waited = 0.0
     for attempts in itertools.count(1):
+        # If any request to this host was rate limited, first wait until that limit ends.
         cooldown = _rate_limited_until.get(host, 0.0) - time.monotonic()
         if 0 < cooldown <= max_wait - waited:
             waited += cooldown
@@ -88,6 +89,7 @@ def call_with_retries(
             refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
             spent_seconds = max(waited, refused_seconds)
             pause = pauses[min(attempts, len(pauses)) - 1]  # the last pause repeats
+            # Honor `Retry-After` while the wait fits in `max_wait`, even if all `pauses` are used up.
             if retry_after is not None and spent_seconds + max(retry_after, pause) <= max_wait:
                 pause = max(retry_after, pause)
                 if error.status == HTTPStatus.TOO_MANY_REQUESTS:
@@ -129,10 +131,12 @@ def call_hub_with_retries(
     from huggingface_hub.errors import HfHubHTTPError
 
     def attempt() -> T:
+        """Make the request once, and convert a temporary failure to RetryableError."""
         try:
             return with_pip_certificates(request)
         except HfHubHTTPError as error:
             status = 0 if error.response is None else error.response.status_code
+            # The library's download functions have already retried 408 and 429.
             if not is_retryable_status(status) or (is_download and status < 500):
                 raise
             reason = f"the Hub returned {format_http_status(status)}"
@@ -171,12 +175,13 @@ def with_pip_certificates(request: Callable[[], T]) -> T:
 
 def _parse_retry_after(headers: Headers) -> float | None:
     """Return the delay in seconds that the server requests, or None if it is absent or malformed."""
+    # In `RateLimit`, `r` is the number of remaining requests, and `t` the seconds until the limit resets.
     if match := re.search(r";r=0;t=(\d+)", headers.get("RateLimit", "")):  # sent by the Hugging Face Hub
         return float(match[1])
     value = headers.get("Retry-After", "").strip()
     if value.isdecimal():
         return float(value)
-    try:
+    try:  # otherwise the value is an HTTP date
         # Prefer the server's clock, which may differ from ours.
         now = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else time.time()
         return max(0.0, parsedate_to_datetime(value).timestamp() - now)

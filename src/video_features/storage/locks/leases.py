@@ -36,6 +36,7 @@ class Lease:
     """This process's lease, which a thread renews until `release`. It expires after `seconds` without renewal."""
 
     def __init__(self, path: Path, seconds: float) -> None:
+        """Write a lease file that names this process, and start a thread that renews it before `seconds` elapse."""
         self.path = path
         self._seconds = seconds
         self._pid = os.getpid()
@@ -124,7 +125,7 @@ def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
         if is_removed(error):
             return None
         raise
-    silent_seconds = max(0.0, read_clock(path.parent) - heartbeat_ns / 1e9)
+    silent_seconds = max(0.0, read_clock(path.parent) - heartbeat_ns / 1e9)  # time since the last heartbeat
     fields = dict(line.split("=", 1) for line in lines if "=" in line)
     try:
         host, pid, seconds = fields["host"], int(fields["pid"]), float(fields["duration"])

@@ -31,6 +31,7 @@ class StoredSpellings:
         anchor, *names = Path(path).parts
         stored = Path(anchor)
         for name in names:
+            # The folder's entries that equal `name`, ignoring case. Keep `name` unless there is exactly one.
             spellings = self._list_folder(stored).get(fold_name(name), [])
             stored /= spellings[0] if len(spellings) == 1 else name
         return str(stored)

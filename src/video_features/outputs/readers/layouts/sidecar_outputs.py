@@ -74,6 +74,7 @@ class SidecarOutput(CatalogedOutput):
         return self.folder.local_path
 
     def load(self, *, verify: bool = False) -> Features:
+        """Load the arrays that this output's sidecar file describes. `verify` also compares their checksums."""
         metadata = self.stored_metadata
         extras = ExtraFiles(predictions=self.has_predictions)
         return load_array_files(
@@ -124,6 +125,7 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
     # Try the start of the path first, because a mirrored video folder may also be named like the model's folder.
     if f"{folder}/".startswith(f"{model_folder}/"):
         return f"{folder}/".removeprefix(f"{model_folder}/")
+    # The user opened some other level of the tree. Find the model's folder in the absolute path, from the end.
     model_parts = tuple(model_folder.split("/"))
     for end in range(len(parts), len(model_parts) - 1, -1):
         if parts[end - len(model_parts) : end] == model_parts:
@@ -145,12 +147,13 @@ def _read_if_permitted(folder: CachedFolder, name: str) -> CatalogEntry | None:
 
 
 def read_sidecar(folder: CachedFolder, name: str, key: int = 0) -> CatalogEntry | None:
-    """Return a sidecar's metadata, from the catalog if possible, or None if the file is missing, damaged or no sidecar.
+    """Return the metadata in the sidecar file `name`, or None if the file is missing, damaged or not a sidecar.
 
-    Passing the file's catalog `key` saves a `stat` call.
+    The folder's catalog caches parsed sidecars under a key that changes with the file. Passing that `key` saves a
+    `stat` call; 0 means that it is unknown.
     """
     key = key or folder.get_catalog_key(name)
-    if folder.catalog is None or not key:
+    if folder.catalog is None or not key:  # a missing or very new file has no key, and is not cached
         return _parse_sidecar(folder, name, 0)
     entry = folder.catalog.entries.get(key)
     if entry is None:
@@ -161,12 +164,13 @@ def read_sidecar(folder: CachedFolder, name: str, key: int = 0) -> CatalogEntry 
 
 
 def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | None:
+    """Parse a sidecar file into an entry with the cache key `key`. Returns None if it is missing or not a sidecar."""
     try:
         metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # being replaced, or some other JSON file
     except OSError as error:
-        if error.errno in VERDICT_ERRNOS:  # a name that was guessed may be too long
+        if error.errno in VERDICT_ERRNOS:  # the file cannot exist, for example because its name is too long
             return None
         location = join_location(folder.location, name)
         raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error
@@ -175,7 +179,8 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
     if not name.endswith(suffix) or not metadata.shapes:
         return None
     prefix = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name)
-    return CatalogEntry.from_metadata(key, prefix + name.removesuffix(suffix), metadata)
+    output_name = prefix + name.removesuffix(suffix)
+    return CatalogEntry.from_metadata(key, output_name, metadata)
 
 
 def respell_like_arrays(folder: CachedFolder, entry: CatalogEntry) -> CatalogEntry:

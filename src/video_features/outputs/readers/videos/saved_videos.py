@@ -168,15 +168,19 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
         if is_access_error(error) or may_be_in_damaged_archive:
             log.debug("%s cannot be compared with its outputs: %s", path, error)
             return FileState.UNKNOWN
+        # A MediaError means that something exists at the path, but is not a valid input.
         return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
     return FileState.PRESENT if is_same else FileState.REPLACED
 
 
 def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
-    """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable."""
+    """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable.
+
+    By default, only a hash of a few kilobytes (`sample_digest`) is compared. `in_full` also compares the SHA-256.
+    """
     if file.size_bytes != metadata.size_bytes:
         return False
-    # Only a folder of frames can be unchanged here. The caller has already checked ordinary files.
+    # An equal size and time are enough. The caller has checked this for ordinary files, but not for folders of frames.
     if is_unchanged(metadata, file):
         return True
     # Older releases saved no hash, so only the modification times can be compared.
@@ -187,9 +191,9 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
         path = Path(file.identity.address)
         if metadata.sha256 is None or file.identity.packed is not None or not path.is_file():
             is_same = is_same_content(metadata, file)
-        else:
+        else:  # an ordinary file, whose hash may be in the disk cache
             is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256
-    if file.error is not None:
+    if file.error is not None:  # `Fingerprint` stores read errors instead of raising them
         raise file.error
     return is_same
 
@@ -213,6 +217,7 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
         positions: The outputs, with their positions in the listing. An output of a moved video is replaced by a copy
             that has the video's current path, and the copy is added to this dictionary.
     """
+    # A source is one version of a video file, as its outputs recorded it. A moved video has several sources.
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
     videos_with_several_rows = _find_videos_with_several_rows(positions)
@@ -222,6 +227,8 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
             video.all_outputs.append(output)
             continue
         metadata = output.stored_metadata.source
+        # A name tells sources apart where the path cannot: for a file in several rows of an input table, and for arrays
+        # and HTTP URLs. For all other sources, the name is empty.
         row_name = output.entry.stem if (metadata.path, metadata.segment) in videos_with_several_rows else ""
         name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else row_name
         key = metadata.path, metadata.segment, metadata.size_bytes, metadata.modified_ns, name
@@ -230,7 +237,7 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
         elif len(metadata.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
             sources[key].metadata = metadata  # keep the longest history of moves
         sources[key].outputs.append(output)
-    _SourceLocator(sources.values(), fingerprints).locate_all()
+    _SourceLocator(sources.values(), fingerprints).locate_all()  # sets each source's current path
     videos = _merge_sources(list(sources.values()))
     for video in videos:
         for source in video.sources:
@@ -247,10 +254,11 @@ def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[
     found = set()
     for output in outputs:
         metadata = output.stored_metadata
-        if metadata is not None and OWN_CODE_RUNTIME in metadata.runtime.values():
+        if metadata is not None and OWN_CODE_RUNTIME in metadata.runtime.values():  # the output of a `VideoModel`
             video = metadata.source.path, metadata.source.segment
-            row = output.entry.stem, metadata.source.columns
-            if first_rows.setdefault((video, output.model_label), row) != row:
+            row = output.entry.stem, metadata.source.columns  # the row's ID and its cells
+            first_row = first_rows.setdefault((video, output.model_label), row)
+            if first_row != row:
                 found.add(video)
     return found
 
@@ -290,41 +298,45 @@ class _SourceLocator:
                 by_folded_path[fold_name(source.path)].append(source)
         spellings = StoredSpellings()
         for sources in by_folded_path.values():
-            if len({source.path for source in sources}) == 1:
+            has_one_spelling = len({source.path for source in sources}) == 1
+            if has_one_spelling:
                 continue
             for source in sources:
-                stored_path = spellings.get(source.path)
-                if stored_path != source.path:
-                    _follow_respelling(source, stored_path, sources)
+                path_on_disk = spellings.get(source.path)
+                if path_on_disk != source.path:
+                    _follow_respelling(source, path_on_disk, sources)
 
     def _move_to_links(self) -> None:
-        """Give a source the path of a symlink to its file, if other outputs with the same name recorded that symlink.
+        """Replace `source.path` with a symlink to that file, if an output of the same name recorded the symlink.
 
-        Older releases recorded the symlink's target, whereas current releases record the symlink itself.
+        Older releases recorded the symlink's target, whereas current releases record the symlink itself. Afterward,
+        both kinds of output have the same path.
         """
-        by_state = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
+        by_file_key = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
         for source in self._sources:
             if source.metadata.is_local and not source.is_missing:
                 for output in source.outputs:
-                    state = output.name, source.metadata.size_bytes, source.metadata.modified_ns
-                    by_state[state].setdefault(source.path, []).append(source)
-        for by_path in by_state.values():
+                    file_key = output.name, source.metadata.size_bytes, source.metadata.modified_ns
+                    by_file_key[file_key].setdefault(source.path, []).append(source)
+        for by_path in by_file_key.values():
             if len(by_path) > 1:
                 for path in by_path:
                     target = os.path.realpath(path)
-                    if fold_name(target) != fold_name(path):  # on Windows, `realpath` also corrects the case
+                    # Ignore letter case, which `realpath` also corrects on Windows.
+                    is_link = fold_name(target) != fold_name(path)
+                    if is_link:
                         for source in by_path.get(target, ()):
                             source.path = path
 
     def _locate(self, source: SavedSource) -> None:
-        """Set the current path of a video file, or mark the file as missing.
+        """Find a video file, and set `source.path` or `source.is_missing`. A successful `_try_path` sets the path.
 
         The places are tried in this order: the path relative to the outputs, in case both were moved together; the
         recorded path; the video's former paths; and folders near the output folder.
         """
         source.path = source.metadata.path
         output = source.outputs[0]
-        if source.metadata.sample_digest is None:
+        if source.metadata.sample_digest is None:  # older releases saved no content hash with the output
             source.metadata = self._fingerprints.complete(source.metadata)
         beside_outputs = get_relative_location(output)
         if beside_outputs not in (None, source.path) and self._try_path(source, str(beside_outputs)):
@@ -410,17 +422,17 @@ def _exists(path: str) -> bool:
 
 def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
     """Merge the sources that describe one file, such as before and after a rename, into one video each."""
-    successors = _follow_moves(sources)
+    successors = _follow_moves(sources)  # {source before a move: source after it}
     at_path: dict[tuple[str, Segment | None], list[SavedVideo]] = {}
     video_of: dict[SavedSource, SavedVideo] = {}
     for source in sources:
         if source in successors:
-            continue
+            continue  # added to its successor's video below
         candidates = at_path.setdefault((source.path, source.metadata.segment), [])
         for video in candidates:
             if any(_is_same_video(other, source) for other in video.sources):
                 break
-        else:
+        else:  # no video at this path matches
             video = SavedVideo(source.path, source.metadata.segment, source.is_missing)
             candidates.append(video)
         video.sources.append(source)
@@ -428,7 +440,7 @@ def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
     videos = [video for candidates in at_path.values() for video in candidates]
     for video in videos:
         if len(video.sources) > 1:
-            video.sources.sort(key=lambda source: source.is_gone)
+            video.sources.sort(key=lambda source: source.is_gone)  # sources that still exist come first
     for source, successor in successors.items():
         source.is_former = True
         video_of[successor].sources.append(source)
@@ -448,17 +460,19 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
 
 
 def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
-    """Add a source's outputs to its video, with the video's current path.
+    """Add a source's outputs to `video`, in place.
 
-    An output under a former name stays current unless the feature was extracted again under the new name.
+    If the video has moved, each output is replaced by a copy with the current path, which inherits the output's entry
+    in `positions`. An output that was extracted again after the move goes to `video.former_outputs`.
     """
+    # Outputs are of the same kind if their feature, settings, weights and file format are equal.
     recomputed_kinds = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
-    for listed in source.outputs:
-        output = listed
+    for original in source.outputs:
+        output = original
         if source.metadata.path != video.path and source.metadata.is_local:
-            former_paths = [path for path in listed.metadata.source.known_paths if path != video.path]
-            output = listed.with_paths(video.path, former_paths)
-            positions[output] = positions[listed]
+            former_paths = [path for path in original.metadata.source.known_paths if path != video.path]
+            output = original.with_paths(video.path, former_paths)
+            positions[output] = positions[original]
         if recomputed_kinds and _get_file_kind(output) in recomputed_kinds:
             video.former_outputs.append(output)
         else:
@@ -498,20 +512,20 @@ def describe_settings(provenance: Provenance) -> tuple[str, str]:
 
 
 def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
-    """Apply the moves that `extract` has recorded to the sources whose file is no longer at its path.
+    """Resolve the sources (video files, as outputs recorded them) that have moved since their extraction.
 
-    Returns:
-        `{old source: new source}` for each time range that was extracted again after the move. Other moved sources get
-        their file's current path instead.
+    If the same time range was extracted again after the move, the result has an entry `{old source: new source}`.
+    Otherwise, the old source is updated in place with the file's current path.
     """
     successors = {}
-    for group in _iter_linked_sources(sources):
+    for group in _iter_linked_sources(sources):  # a group is one file under its successive paths
         group.sort(key=lambda source: (source.is_gone, -len(source.metadata.known_paths)))
         current = group[0]  # prefer a source that exists, and then the source that has moved most often
         by_segment: dict[tuple[Segment | None, str], SavedSource] = {}
         for source in group:
             if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
                 continue
+            # The first source of each time range, in the order above, supersedes the others.
             successor = by_segment.setdefault((source.metadata.segment, source.row_name), source)
             if source.is_gone and successor is not source:
                 successors[source] = successor
@@ -567,10 +581,10 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
 def choose_outputs(
     videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
 ) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-    """Choose one output per model for each `SavedVideo.outputs`. The output with the lowest `get_rank` wins.
+    """Fill each video's `outputs` in place with one output per model: the output with the lowest `get_rank`.
 
-    Returns:
-        By label, an example of a chosen output and of an output that was left out because it has other settings.
+    Returns `{model label: (chosen output, rejected output)}`, with one example for each model whose competing outputs
+    differ in settings or weights.
     """
     examples = {}
     for video in videos:
@@ -580,8 +594,8 @@ def choose_outputs(
             # There is nothing to choose for a model's first output, or for outputs without metadata.
             if previous is output or not video.sources:
                 continue
-            chosen, other = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
+            chosen, rejected = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
             video.outputs[label] = chosen
-            if _get_output_kind(chosen) != _get_output_kind(other):
-                examples[label] = chosen, other
+            if _get_output_kind(chosen) != _get_output_kind(rejected):
+                examples[label] = chosen, rejected
     return examples

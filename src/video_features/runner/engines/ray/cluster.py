@@ -43,7 +43,7 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
     auth_error = getattr(ray.exceptions, "AuthenticationError", ())  # added in Ray 2.52
     try:
         if address is None and not _join_running_cluster(ray, auth_error):
-            address = "local"
+            address = "local"  # makes `ray.init` start a new cluster
         if address is not None:
             options = {"include_dashboard": False} if address == "local" else {}
             ray.init(address, **QUIET_INIT_OPTIONS, **options)
