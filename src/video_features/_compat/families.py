@@ -33,6 +33,7 @@ def adapt_raft(raft: Any) -> None:
         weights_setting: str = "weights",
         **fields: Any,
     ) -> Stream:
+        """Build a RAFT stream from legacy arguments. `name` is the checkpoint; `fields` override `Stream` fields."""
         model = raft.Raft(raft.Settings(finetuned_on=name, weights=custom_weights, num_flow_updates=updates), resize)
         model.weights_setting = weights_setting
         postprocess: Callable[..., Any] = identity if keep_padding else raft.crop_padding

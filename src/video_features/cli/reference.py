@@ -84,12 +84,13 @@ def is_reference_syntax(words: Sequence[str]) -> bool:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit status."""
-    if arguments is None:
+    if arguments is None:  # run as a program, so the signal handlers may be changed
         exit_on_interrupt()
     words = sys.argv[1:] if arguments is None else list(arguments)
     if not words or any(word in HELP_FLAGS for word in words):
         click.echo(USAGE + ", ".join(registry.names()))
         return EXIT_OK
+    # Messages name each setting as the user spelled it.
     keys = ConfigKeys(find_spellings(word.partition("=")[0] for word in words))
     with running_command(keys), handle_errors():
         if any(word in VERBOSE_FLAGS for word in words):
@@ -135,6 +136,7 @@ def _get_feature_name(values: Mapping[str, Any]) -> str:
             raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
     if len(names) != 1 or "," in names[0]:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
+    # A user's own model is a `CustomFeature`, a subclass of `str` that `strip` would turn into a plain string.
     given = values.get(FEATURE_TYPE_KEY)
     return given if isinstance(given, CustomFeature) else names[0].strip()
 
@@ -149,6 +151,8 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
     _check_names(name, selection, config.settings)
     _check_folders(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
+    # There is nothing to override, but `with_overrides` also logs the config's warnings, and replaces an unavailable
+    # GPU with the CPU.
     request = config.with_overrides({}, (), None).to_request([name], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
@@ -219,8 +223,8 @@ def _to_dotlist_syntax(words: Iterable[str]) -> Iterator[str]:
         if key and not word.startswith("-") and "=" not in word:
             values.append(word)
             continue
-        if key:
-            joined = ", ".join(values) or "true"
+        if key:  # the previous option has no more values
+            joined = ", ".join(values) or "true"  # an option without a value is a flag
             yield f"{key}=[{joined}]" if len(values) > 1 else f"{key}={joined}"
         name, equals, value = word.lstrip("-").partition("=")
         key, values = "", []
@@ -229,4 +233,4 @@ def _to_dotlist_syntax(words: Iterable[str]) -> Iterator[str]:
         elif equals:
             yield f"{name.replace('-', '_')}={value}"
         else:
-            key = name.replace("-", "_")
+            key = name.replace("-", "_")  # its values follow in the next words

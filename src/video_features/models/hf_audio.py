@@ -190,6 +190,7 @@ class HfAudio(TransformersModel, AudioModel):
                 hints=["leave them out"],
             )
         self.dimension = info["width"]
+        # Models with time steps can return their hidden layers. `_selection` holds the requested layers and pooling.
         self.structure = ModelStructure(selects_layers=has_steps, redeclared=("layer",))
         self._selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
         self._layers = []
@@ -198,6 +199,7 @@ class HfAudio(TransformersModel, AudioModel):
         if has_steps and self._selection.has_layers:
             self._layers = self._selection.resolve_layers(info["layers"], first=0)
             self.dimension = self._selection.get_shape([TokenLayout((), info["width"])] * len(self._layers), name)
+        # Only CLAP embeds texts too, and returns unit vectors.
         self.has_text_encoder = self.is_normalized = info["type"] == "clap"
         load_extractor = partial(self.checkpoint.load_processor, "AutoFeatureExtractor")
         self.transform = build_extractor_transform(info["transform"], load_extractor)  # type: ignore[assignment]

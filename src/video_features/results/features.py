@@ -125,7 +125,11 @@ class Features(Generic[Array]):
     @overload
     def __getitem__(self, index: SupportsIndex | str | tuple[Any, ...]) -> Array: ...
     def __getitem__(self, index: Any) -> Features[Array] | Array:
-        """Return the `Features` of a slice, a list of steps or a mask, one step's embedding, or an array by its key."""
+        """Index the features by time step or by key.
+
+        A slice, a list or a mask returns the `Features` of those steps. An integer returns one step's embedding, and a
+        tuple indexes `embeddings`. A string returns the array with that key.
+        """
         if isinstance(index, str):
             if index not in self.values:
                 raise KeyError(f"{index} is not among the feature arrays ({', '.join(self.values)}); {DICT_HINT}")
@@ -269,8 +273,9 @@ class Features(Generic[Array]):
             )
         check_timestamps(self.start_seconds, self.end_seconds, self._label)
         if rule == "midpoint":
-            find = find_words if self.feature == SPEECH else find_steps
-            lookup = find(self, TimeRanges(np.array([start], float), np.array([end], float)))
+            assign_to_ranges = find_words if self.feature == SPEECH else find_steps
+            # The lookup handles many ranges at once. Pass a single range, and take the first result.
+            lookup = assign_to_ranges(self, TimeRanges(np.array([start], float), np.array([end], float)))
             return self._take(list(self.values), np.unique(lookup.steps[lookup.slices()[0]]))
         if rule != "overlap":
             raise SettingsError(f"rule must be 'overlap' or 'midpoint', got {short_repr(rule)}")
@@ -519,7 +524,7 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
         columns["text"] = pd.Series(features.texts, dtype=str)
     for key, array in embeddings.items():
         prefix = f"{key}_" if len(embeddings) > 1 else ""
-        measurement = get_measurement(key, array.shape)
+        measurement = get_measurement(key, array.shape)  # None for an ordinary embedding
         if measurement == SPEECH:
             columns[f"{prefix}probability"] = array[:, 0]
         elif measurement == QUALITY:
@@ -529,6 +534,7 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
         if predictions := (features.predictions or {}).get(key):
             columns[f"{prefix}label"] = [step.classes[0].label for step in predictions]
             columns[f"{prefix}probability"] = [step.classes[0].probability for step in predictions]
+    # `TensorFrame` is a DataFrame that can write multidimensional embeddings to Parquet.
     if any(array.ndim > 2 for array in embeddings.values()):
         from .tensor_frame import TensorFrame
 

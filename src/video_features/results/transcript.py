@@ -188,6 +188,7 @@ def split_cues(speech: FeaturesLike) -> list[Phrase]:
         for run in _split_at_pauses(speech, sentence.words):
             cues += _split_until(speech, run, partial(_fits_in_cue, words))
     video_end = speech.record.get("source", {}).get("duration_seconds") or math.inf
+    # A short cue may stay on screen after its last word, but only until the next cue starts or the video ends.
     limits = [*(cue.start_seconds for cue in cues[1:]), video_end]
     return [
         replace(cue, text="\n".join(_break_lines(words, cue.words)), end_seconds=_get_display_end(cue, limit))
@@ -254,7 +255,7 @@ def _fits_in_cue(words: Sequence[str], cue: Phrase) -> bool:
 
 
 def _break_lines(words: Sequence[str], indices: range) -> list[str]:
-    """Return one line, or two lines of similar width if one line would be too wide."""
+    """Join the words at `indices` into one subtitle line, or into two lines of similar width if one is too wide."""
     line = join_words(words[indices.start : indices.stop])
     if len(indices) == 1 or _measure_width(line) <= MAX_LINE_WIDTH:
         return [line]
@@ -265,7 +266,7 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
 
     def rank(index: int) -> tuple[bool, bool, float]:
         """Prefer breaks that keep words whole, then breaks whose lines fit, then natural and balanced breaks."""
-        score = scores[index - indices.start]
+        score = scores[index - indices.start]  # negative for a break within a word or before punctuation
         top, bottom = map(_measure_width, break_before(index))
         imbalance = abs(top - bottom) / MAX_LINE_WIDTH
         return score >= 0, max(top, bottom) <= MAX_LINE_WIDTH, score - imbalance
@@ -288,10 +289,11 @@ def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:
         return False
     text = text.rstrip(CLOSERS)
     word = text.rpartition(" ")[2]
-    if word.endswith(SENTENCE_ENDS):
+    if word.endswith(SENTENCE_ENDS):  # unambiguous marks, such as ? and !
         return True
     if not word.endswith((".", "…")) or _continues_after_period(word, next_word):
         return False
+    # The period of an abbreviation or an ordinal number ends a sentence only with further evidence.
     if ABBREVIATION.fullmatch(word) or ORDINAL_AFTER_ARTICLE.search(text):
         return pause_seconds >= ABBREVIATION_PAUSE_SECONDS or SENTENCE_OPENER.match(next_word) is not None
     return True
@@ -330,7 +332,7 @@ def _score_breaks(pieces: list[str]) -> list[float]:
         pieces: Stored words with their leading spaces. In scripts without spaces, they are only parts of words.
     """
     text = "".join(pieces)
-    word_starts = _find_word_starts(text)
+    word_starts = _find_word_starts(text)  # None unless the text is Thai, Chinese or Japanese
     scores = [0.0]
     for offset, before, after in zip(accumulate(map(len, pieces)), pieces, pieces[1:], strict=False):
         is_punctuation = not after.strip(CLOSERS + "".join((".", *SENTENCE_ENDS, *CLAUSE_ENDS)))
@@ -357,7 +359,8 @@ def _find_word_starts(text: str) -> set[int] | None:
         language = "traditional_chinese" if is_traditional else "simplified_chinese"
     else:
         return None
-    return set(accumulate(map(len, _load_segmenter(language).parse(text))))
+    words = _load_segmenter(language).parse(text)
+    return set(accumulate(map(len, words)))  # each word starts where the previous word ends
 
 
 @cache

@@ -66,13 +66,13 @@ def convert_in_background(prepared: PreparedRun, extracted: Mapping[str, Outcome
     Args:
         extracted: Maps each extractor's name to the outcome of one extracted video, which serves as the example input.
     """
-    examples = {}
+    example_videos = {}
     for name, outcome in extracted.items():
         caches = [OpenVinoCache(spec.key) for spec in prepared.first_runs.get(name, ())]
         if outcome.features is not None and any(cache.is_awaiting_conversion for cache in caches):
             source = OutputMetadata.from_json(outcome.features.record).source
             if source.is_local:
-                examples[name] = source
-    if examples:
-        log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(examples))
-        start_conversion(prepared.worker_config, examples)
+                example_videos[name] = source
+    if example_videos:
+        log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(example_videos))
+        start_conversion(prepared.worker_config, example_videos)

@@ -25,6 +25,8 @@ log = logging.getLogger(__name__)
 def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError | None:
     """Record the run's videos and settings in the run log of the output folder.
 
+    With `replaces`, the entry that this run registered earlier is removed.
+
     A WriteError is returned instead of raised, because a run that skips every video also works in a read-only folder.
     """
     if prepared.run_log is None:
@@ -32,6 +34,7 @@ def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError
     videos = prepared.inputs.list_with_members()
     decider = prepared.decider
     provenances = list(decider.provenance.values())
+    # The additional files of each model, such as predictions and previews.
     extras = {decider.provenance[extractor.name].model_label: extractor.extras for extractor in decider.extractors}
     metadata = RunMetadata(
         provenances,
@@ -61,7 +64,7 @@ def save_settings(prepared: PreparedRun) -> None:
     for extractor in prepared.decider.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
         settings_by_name[name] = settings
-        if is_fast(settings):
+        if is_fast(settings):  # note which values `--fast` chose, so that they are left out of the saved config
             fast_values_by_name[name] = extractor.fast_choices.values
     try:
         prepared.run_log.save_config(

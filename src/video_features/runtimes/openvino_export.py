@@ -70,11 +70,12 @@ def _compute_resize_matrix(images: Tensor, axis: int, options: dict[str, Any]) -
     """
     length = images.shape[axis]
     if options["size"] is None:
-        name, same_width = "scale_factor", 1.0
+        size_option, same_width = "scale_factor", 1.0
     else:
-        name, same_width = "size", length
-    height = options[name][axis] if isinstance(options[name], Sequence) else options[name]
-    options = {**options, name: (height, same_width)}
+        size_option, same_width = "size", length
+    # Apply the requested size or factor to the identity's height, and leave its width unchanged.
+    height = options[size_option][axis] if isinstance(options[size_option], Sequence) else options[size_option]
+    options = {**options, size_option: (height, same_width)}
     resized: Tensor = nn.functional.interpolate(torch.eye(length)[None, None], **options)
     return resized[0, 0].numpy()
 
@@ -104,7 +105,9 @@ class _FlatMethod(nn.Module):
 def export_to_openvino(
     model: nn.Module, method: str, batch: Any, leaves: Sequence[Array], *, traced_length: int | None = None
 ) -> tuple[Any, list[Array]]:
-    """Convert a method for the shape of `batch`, whose arrays are `leaves`. Also returns PyTorch's outputs for it.
+    """Convert `model.<method>` to OpenVINO. Return the converted model, and PyTorch's outputs for `batch`.
+
+    `batch` is an example input that fixes the shapes, and `leaves` is the flat list of its arrays.
 
     With `traced_length`, the converted model accepts any length on the last axis. It is traced at `traced_length`
     instead of the batch's length, so that verifying it on the batch tests a length that it was not traced with.
@@ -178,7 +181,9 @@ def _without_decomposition_warnings() -> Iterator[None]:
 
 
 def _rewrite_tanh_gelu(model: Any) -> None:
-    """Compute GELU's tanh form as x · sigmoid(2u), which equals x · (1 + tanh(u)) / 2.
+    """Rewrite the model's tanh GELUs in place as x · sigmoid(2u), which equals x · (1 + tanh(u)) / 2.
+
+    Here, u = √(2 / π) · (x + 0.044715 · x³).
 
     With AVX2, OpenVINO's tanh is slow, and fusing it selects a slower kernel for the matrix product before it. The
     rewrite saves a sixth of SigLIP's time.
@@ -236,6 +241,8 @@ def _hide_shape(x: Any) -> Any:
 
 def verify_export(model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
     """Raise RuntimeError if a converted model's outputs differ from PyTorch's `expected` outputs.
+
+    `model` is the OpenVINO graph, `compiled` is its compiled form, and `leaves` are the input arrays.
 
     `compiled` must use fp32, because the rounding errors of bf16 would hide conversion errors.
     """

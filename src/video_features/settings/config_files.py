@@ -162,7 +162,7 @@ def _template_lines(
         yield f"{indent}{field.name}: {_to_inline_yaml(value)}"
     elif field.name == "model_name" and not default:
         yield f"{indent}{field.name}: null  # must be set"
-    elif parts := field.metadata["parts"]:
+    elif parts := field.metadata["parts"]:  # a setting with named entries, such as `weights: {rgb: …, flow: …}`
         entries = ", ".join(f"{part}: null" for part in parts)
         yield f"{indent}#{field.name}: {{{entries}}}"
     else:
@@ -200,13 +200,18 @@ class ConfigSnapshot:
         features: Sequence[str] = (),
         left_to_fast: Mapping[str, Collection[str]] | None = None,
     ) -> None:
+        """Collect a run's settings as YAML values, and derive a file name from their hash.
+
+        `by_name` has each extractor's settings. `left_to_fast` names the settings that `--fast` chose. They are not
+        saved, so that `--fast` can choose again on another machine.
+        """
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
         for name in SAVED_RUN_SETTINGS:
             value = getattr(run, name)
             if value in (None, False):
                 continue
             if name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES):
-                value = Path(value).expanduser()
+                value = Path(value).expanduser()  # a Path is saved as an absolute path
             self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
             chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()

@@ -81,10 +81,10 @@ def check_bounds(settings: Any) -> None:
         if value <= 0 and bounds.minimum == 0:
             raise SettingsError(Message("{} must be at least 0, got {}", Setting(field.name), short_repr(value)))
         side, limit = ("most", bounds.maximum) if value > bounds.maximum else ("least", bounds.minimum)
-        decimal = f"{limit:f}".rstrip("0").rstrip(".")
+        limit_text = f"{limit:f}".rstrip("0").rstrip(".")  # no exponent, and no trailing zeros
         raise SettingsError(
             Message(
-                "{} must be at {} {}, got {} ({})", Setting(field.name), side, decimal, short_repr(value), bounds.why
+                "{} must be at {} {}, got {} ({})", Setting(field.name), side, limit_text, short_repr(value), bounds.why
             )
         )
 
@@ -175,6 +175,8 @@ def check_known(settings: Any, **known: Iterable[Any]) -> None:
 def check_tail(settings: Any) -> None:
     """Check a `tail` setting that a plug-in declares as `str`, with a metavar such as `drop|pad`.
 
+    `tail` says what to do with an incomplete last window.
+
     Args:
         settings: The settings object, or the value of `tail` itself, which must then be "drop" or "pad".
 
@@ -183,8 +185,9 @@ def check_tail(settings: Any) -> None:
     """
     if isinstance(settings, str):
         check_known(types.SimpleNamespace(tail=settings), tail=("drop", "pad"))
-    elif "tail" not in get_choices(settings.__class__):
-        check_known(settings, tail=settings.__dataclass_fields__["tail"].metadata["metavar"].split("|"))
+    elif "tail" not in get_choices(settings.__class__):  # a `Literal` is checked automatically
+        metavar = settings.__dataclass_fields__["tail"].metadata["metavar"]
+        check_known(settings, tail=metavar.split("|"))
 
 
 def unknown_name_message(kind: str | Setting, given: object, known: Iterable[str], *, see: str = "") -> str:
@@ -200,6 +203,7 @@ def unknown_name_message(kind: str | Setting, given: object, known: Iterable[str
     message = Message("unknown {} {}", kind, short_repr(str(given)))
     if close := find_close_names(str(given), names):
         return Message("{}: did you mean {}?", message, " or ".join(close))
+    # Allow a list twice as long if there is no command to refer to.
     if len(names) <= MAX_LISTED_NAMES or (not see and len(names) <= 2 * MAX_LISTED_NAMES):
         return Message("{}: available: {}", message, ", ".join(names))
     return to_message(message, hints=[f"see `{see}`"]) if see else message

@@ -46,6 +46,7 @@ class LocalStorage(Storage):
         return self._root / name
 
     def list_folder(self, folder: str) -> dict[str, bool]:
+        """Return {entry name: whether it is a folder}. A missing folder counts as empty."""
         is_folder = {}
         try:
             with os.scandir(self._root / folder) as entries:
@@ -117,6 +118,10 @@ class LocalStorage(Storage):
         return temporary_path(self._root / name)
 
     def publish(self, files: Mapping[str, Path], replaced: Iterable[str] = ()) -> None:
+        """Move temporary files to their final names, and remove the `replaced` files.
+
+        `files` is {final name: temporary file}. Its last entry is moved last, and so marks the set as complete.
+        """
         *others, last = files
         folder = (self._root / last).parent
         with translate_write_errors(folder):

@@ -91,6 +91,8 @@ def get_mount_type(path: Path) -> str:
         source, escaped_folder, mount_type, *_ = line.split(" ")
         # The table has octal escapes, such as `\040` for a space.
         folder = re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), escaped_folder)
+        # A FUSE mount names its driver either in the type, as in `fuse.rclone`, or as the source.
         types[folder] = source if mount_type == "fuse" else mount_type.removeprefix("fuse.")
     real = Path(os.path.realpath(path))
+    # The innermost mount point that contains the path decides.
     return next((types[str(folder)] for folder in (real, *real.parents) if str(folder) in types), "")

@@ -37,19 +37,20 @@ class TemporaryDownload:
     check: Callable[[], None] | None = None  # raises if the remote file has changed
 
     def __call__(self) -> Path:
+        """Return the path of the local copy, which the first call downloads."""
         if self.path is not None:
             return self.path
         filesystem, address = open_filesystem(self.url, error=OutputError)
-        path = create_temporary_folder(self) / posixpath.basename(address)
+        path = create_temporary_folder(self) / posixpath.basename(address)  # removed along with this object
         name = display_location(self.url)
         try:
             filesystem.get_file(address, str(path))
         except Exception as error:  # each backend raises its own types
             raise OutputError(f"{name}: cannot be read ({describe_url_error(error, self.url)})") from error
         if self.check is not None:
-            self.check()
+            self.check()  # raises if the remote file has changed
         size = path.stat().st_size
-        if self.size_bytes not in (None, size):
+        if self.size_bytes not in (None, size):  # None if the expected size is unknown
             raise DamagedError.at(name, f"expected {self.size_bytes} bytes, found {size}")
         self.path = path
         return path

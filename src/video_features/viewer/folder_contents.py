@@ -47,10 +47,14 @@ class FolderContents:
     def __init__(
         self, path: str | PathLike[str], previous: FolderContents | None = None, limit: int | None = None
     ) -> None:
+        """Take a snapshot of an output folder, listing at most `limit` outputs.
+
+        Videos and features keep the ids that they had in the `previous` snapshot.
+        """
         self.root: Location = parse_location(path)
         self._ids: dict[str, dict[Hashable, int]] = previous._ids if previous else {"videos": {}, "features": {}}
         outputs = list_outputs(self.root, limit=limit)
-        self.is_complete = len(outputs) != limit
+        self.is_complete = len(outputs) != limit  # a listing that reaches the limit may have been cut short
         self.index = OutputIndex(self.root, outputs)
         self._items = items = FolderItems(self.index)
         self._by_key = items.videos  # `file_key` is the location, except for URLs and arrays
@@ -118,18 +122,19 @@ class FolderContents:
         The search indexes are keyed by these objects, so a new item would be indexed again.
         """
         features = self._items.features
-        kept = {}
+        previous_by_new = {}
         ids = self._assign_ids("features", (item.output.identity for item in features))
         for item, id in zip(features, ids, strict=True):
             item.id = id
-            known = previous.get(id)
-            if known is not None and known.version == item.version:
-                known.output = item.output
-                known.metadata = item.metadata
-                known.is_chosen = item.is_chosen
-                kept[item] = known
-        for listed in (features, *(video.features for video in self._by_key.values())):
-            listed[:] = [kept.get(item, item) for item in listed]
+            previous_item = previous.get(id)
+            if previous_item is not None and previous_item.version == item.version:
+                previous_item.output = item.output
+                previous_item.metadata = item.metadata
+                previous_item.is_chosen = item.is_chosen
+                previous_by_new[item] = previous_item
+        # Put the reused items into the folder's list and into each video's list, in place.
+        for feature_list in (features, *(video.features for video in self._by_key.values())):
+            feature_list[:] = [previous_by_new.get(item, item) for item in feature_list]
         self._saved_videos = {item: self.index.get_video(item.output) for item in features}
 
     def _assign_ids(self, namespace: str, keys: Iterable[Hashable]) -> Iterator[int]:
@@ -160,6 +165,7 @@ class FolderContents:
             if unfinished.failure is not None:
                 video.failures[label] = unfinished.failure
             else:
+                # `holder` is the process that is extracting the video right now, if any.
                 video.unfinished[format_title(label, unfinished.video.segment)] = str(unfinished.holder or "")
 
 
@@ -185,6 +191,7 @@ class FolderWatcher:
             threading.Thread(target=self._rescan, name="listing", daemon=True).start()
 
     def _rescan(self) -> None:
+        """Reload the folder, update the search indexes, and release the `_scanning` lock that the caller acquired."""
         started = time.monotonic()
         previous = self.contents
         try:
@@ -198,6 +205,7 @@ class FolderWatcher:
                 if contents.state() != previous.state():
                     self._changes += 1
         finally:
+            # The longer a scan takes, the longer the pause before the next scan.
             self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * (time.monotonic() - started))
             self._scanning.release()
 

@@ -33,11 +33,14 @@ class Digests:
 
 
 def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digests:
-    """Return a file's hashes. `reread` bypasses the cache, which is the only way to detect disk corruption."""
+    """Return a file's hashes. `reread` bypasses the cache, which is the only way to detect disk corruption.
+
+    The SHA-256 is always included. `with_git_blob` also asks for the SHA-1 that git would give the file.
+    """
     name = str(path.absolute())
     entry = cache_folder() / "digests" / f"{short_hash(repr(name))}.json"
-    before = path.stat()
-    key = _cache_key(name, before)
+    status = path.stat()
+    key = _cache_key(name, status)
     text = None if reread else read_cache_entry(entry, key)
     if text is not None:
         cached = Digests(**json.loads(text))
@@ -45,11 +48,11 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
             log.debug("%s is unchanged since it was hashed", path)
             return cached
     log.debug("Hashing %s", path)
-    started = time.time_ns()
-    computed = _compute_digests(path, before.st_size, with_git_blob)
-    changed = max(before.st_mtime_ns, before.st_ctime_ns)
+    started_ns = time.time_ns()
+    computed = _compute_digests(path, status.st_size, with_git_blob)
+    changed_ns = max(status.st_mtime_ns, status.st_ctime_ns)
     # Cache only if the file was old enough that any later change gives it a new timestamp, and so a new key.
-    if started - changed >= RACY_NANOSECONDS:
+    if started_ns - changed_ns >= RACY_NANOSECONDS:
         write_cache_entry(entry, key, json.dumps(asdict(computed)))
     return computed
 

@@ -185,12 +185,12 @@ def resolve_weights(
 
 def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND) -> LocalWeights:
     """Like `resolve_weights`, but rehash cached files, replace corrupt ones, and get the model's other files."""
-    path = None if weights.path else find_local_weights(weights)
+    path = None if weights.path else find_local_weights(weights)  # never delete the user's own file
     cached = {} if path is None else _checkpoint_files(path, weights)
     for file, published in cached.items():
-        _, difference = _hash_and_compare(file, published, reread=True)
-        if difference:
-            log.warning("%s: damaged, or not the published file: %s; downloading it again", file, difference)
+        _, mismatch = _hash_and_compare(file, published, reread=True)
+        if mismatch:
+            log.warning("%s: damaged, or not the published file: %s; downloading it again", file, mismatch)
             try:
                 delete_with_links(file)
             except OSError as error:
@@ -267,7 +267,7 @@ def verify_weights(path: Path, weights: Weights, *, reread: bool = False, comman
         except OSError as error:
             raise WeightsError(f"{file}: cannot be read ({error.strerror or error})") from error
         check(file, difference)
-    if not is_checkpoint_index(path):
+    if not is_checkpoint_index(path):  # a single file, and not the index of a sharded checkpoint
         return digests[path]
     sha256 = combine_shard_digests(digests)
     check(path, _describe_mismatch("SHA-256", weights.sha256, sha256))
@@ -328,6 +328,11 @@ def _suggest_own_file(setting: str | None) -> list[Hint]:
 
 
 def _download(weights: Weights, model: str, setting: str | None, command: str) -> Path:
+    """Download a checkpoint from its URL or the Hugging Face Hub, and return its path.
+
+    The other arguments are for error messages: the model's name, the setting that takes a local checkpoint, and the
+    command that downloads the weights.
+    """
     try:
         if weights.url:
             return _download_url(weights)
@@ -361,6 +366,8 @@ def _manual_download_hint(weights: Weights, command: str) -> str:
 
 
 def _download_url(weights: Weights) -> Path:
+    """Download and verify `weights.url`. A partial download is resumed only if a published hash can verify it."""
+
     def check(file: Path) -> None:
         _, difference = _hash_and_compare(file, weights, reread=True)
         if difference:

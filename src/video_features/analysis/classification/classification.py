@@ -103,6 +103,7 @@ class Classification:
     def as_json(self) -> dict[str, Any]:
         """Return the best feature's metrics at the top level, and every feature's metrics under `features`."""
         features = [asdict(evaluation) for evaluation in self.evaluations]
+        # The evaluations are sorted best first. Without any evaluation, every metric is None.
         best = features[0] if features else dict.fromkeys(metric.name for metric in fields(Evaluation))
         return best | {
             "feature": self.feature,
@@ -157,18 +158,22 @@ def check_figure_path(location: str | os.PathLike[str]) -> str:
 
 
 def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
-    """Return the fold of each group, with similar class frequencies in all folds. All features share the folds."""
+    """Return {group: cross-validation fold}, or {} if there is too little data for two folds.
+
+    A group holds samples that must stay in one fold, such as the samples of one video. The folds have similar class
+    frequencies. `all_samples` has one item per feature, and all features share the folds.
+    """
     from sklearn.model_selection import StratifiedGroupKFold
 
     labels = np.concatenate([samples.labels for samples in all_samples])
     names, groups = np.unique([group for samples in all_samples for group in samples.groups], return_inverse=True)
-    largest_class = max(Counter(labels.tolist()).values())
-    count = min(folds, len(names), largest_class)
-    if count < 2:
+    largest_class_size = max(Counter(labels.tolist()).values())
+    num_folds = min(folds, len(names), largest_class_size)
+    if num_folds < 2:
         return {}
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "The least populated class")  # see `find_untestable_classes`
-        tests = [test for _, test in StratifiedGroupKFold(count).split(labels, labels, groups) if len(test)]
+        tests = [test for _, test in StratifiedGroupKFold(num_folds).split(labels, labels, groups) if len(test)]
     group_folds = {}
     for fold, test_indices in enumerate(tests):
         for group in np.unique(groups[test_indices]):
@@ -259,7 +264,10 @@ def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
 
 
 def _format_classes(evaluation: Evaluation, shortens: bool) -> str:
-    """Format the F1 scores, with the confusion matrix beside them if it fits."""
+    """Format the F1 scores, with the confusion matrix beside them if it fits.
+
+    Otherwise, each row names the most frequent wrong prediction. `shortens` omits the middle rows of a long table.
+    """
     classes = list(evaluation.f1)
     has_matrix = len(classes) <= MAX_MATRIX_CLASSES
     rows = []
@@ -287,7 +295,8 @@ def _draw_evaluations(evaluations: Sequence[Evaluation], create_figure: Callable
     """Draw the confusion matrix of the first evaluation and, if there are several, their ranking below it."""
     if not evaluations:
         raise SettingsError("there is no figure without cross-validation, which needs labels for two videos")
-    side = min(20, 4 + 0.3 * len(evaluations[0].f1))  # inches
+    num_classes = len(evaluations[0].f1)
+    side = min(20, 4 + 0.3 * num_classes)  # inches
     heights = [side]
     if len(evaluations) > 1:
         heights.append(0.9 + 0.3 * len(evaluations))
@@ -301,14 +310,16 @@ def _draw_evaluations(evaluations: Sequence[Evaluation], create_figure: Callable
 
 def _draw_confusion_matrix(axes: Axes, evaluation: Evaluation) -> None:
     counts = np.array(evaluation.confusion_matrix)
-    names = [escape_unprintable(name) for name in evaluation.f1]
+    class_names = [escape_unprintable(name) for name in evaluation.f1]
     shares = counts / counts.sum(axis=1, keepdims=True).clip(min=1)  # a predicted class may have no true samples
     image = axes.imshow(shares, cmap="Blues", vmin=0, vmax=1)
     axes.figure.colorbar(image, label="share of the true class", shrink=0.7)
-    if len(names) <= MAX_NAMED_CLASSES:
-        axes.set_xticks(range(len(names)), names, rotation=45, ha="right", rotation_mode="anchor", parse_math=False)
-        axes.set_yticks(range(len(names)), names, parse_math=False)
-    if len(names) <= MAX_ANNOTATED_CLASSES:
+    if len(class_names) <= MAX_NAMED_CLASSES:
+        axes.set_xticks(
+            range(len(class_names)), class_names, rotation=45, ha="right", rotation_mode="anchor", parse_math=False
+        )
+        axes.set_yticks(range(len(class_names)), class_names, parse_math=False)
+    if len(class_names) <= MAX_ANNOTATED_CLASSES:
         for (row, column), count in np.ndenumerate(counts):
             color = "white" if shares[row, column] > 0.5 else "black"
             axes.text(column, row, f"{count:,}", ha="center", va="center", color=color, fontsize=9)

@@ -82,18 +82,20 @@ class DuplicateMatcher:
         return list(matches.values())
 
     def match(self, video: int, original: int) -> Match:
-        """Align two videos. The result is cached."""
+        """Align a video with a possible original in time, and measure their similarity. The result is cached."""
         if (video, original) not in self._matches:
             query, target = self._videos[video], self._videos[original]
-            rows, weights = _sample_probes(query.times)
-            similarities = self.neighbors.dot(self._vectors[query.rows][rows], self._vectors[target.rows])
-            columns = _align_monotonic(similarities)
-            cosines = similarities[np.arange(len(rows)), columns]
+            # Sample evenly spaced times. A time step's weight is how often it is hit. `times` is (n, 2): start, end.
+            query_steps, weights = _sample_probes(query.times)
+            similarities = self.neighbors.dot(self._vectors[query.rows][query_steps], self._vectors[target.rows])
+            target_steps = _align_monotonic(similarities)
+            cosines = similarities[np.arange(len(query_steps)), target_steps]
+            # The similarity that at least the fraction `_share` of the video reaches.
             similarity = _similarity_quantile(cosines, weights, self._share)
             # The reported range runs from the first to the last time step that matches well.
             first, last = np.flatnonzero(cosines >= similarity - SIMILARITY_SLACK)[[0, -1]]
-            span = query.times.item(rows[first], 0), query.times.item(rows[last], 1)
-            original_span = target.times.item(columns[first], 0), target.times.item(columns[last], 1)
+            span = query.times.item(query_steps[first], 0), query.times.item(query_steps[last], 1)
+            original_span = target.times.item(target_steps[first], 0), target.times.item(target_steps[last], 1)
             mean = float(np.average(cosines, weights=weights))
             self._matches[video, original] = Match(video, original, similarity, mean, span, original_span)
         return self._matches[video, original]
@@ -120,7 +122,11 @@ class DuplicateMatcher:
         return selected
 
     def _add_candidates(self, videos: Sequence[int], lowest: float) -> None:
-        """Find the likely originals of each video. Its embeddings vote for the videos of their nearest neighbors."""
+        """Add each video's likely originals to `_candidates`. `lowest` is the lowest similarity threshold in use.
+
+        Each searched embedding (`key_rows`) votes for the video that holds its nearest neighbor.
+        """
+        # For each embedding: its video (owner), and its file or set (side). Neighbors must come from another side.
         owners, sides = np.zeros((2, len(self._vectors)), np.intp)
         for video in videos:
             owners[self._videos[video].rows] = video
@@ -130,11 +136,11 @@ class DuplicateMatcher:
         results = [self.neighbors.nearest(rows, owners, sides, both_ways=self._searches_both_ways) for _ in rounds]
         for video in videos:
             key_rows = self._videos[video].key_rows
-            nearest = np.concatenate([round_nearest[key_rows] for round_nearest, _ in results])
+            nearest_videos = np.concatenate([round_nearest[key_rows] for round_nearest, _ in results])
             cosines = np.concatenate([round_cosines[key_rows] for _, round_cosines in results])
             is_close = cosines > max(0, lowest - SIMILARITY_SLACK)
-            candidates, voters = np.unique(nearest[is_close], return_inverse=True)
-            votes = np.bincount(voters, cosines[is_close] ** VOTE_EXPONENT)
+            candidates, candidate_indices = np.unique(nearest_videos[is_close], return_inverse=True)
+            votes = np.bincount(candidate_indices, cosines[is_close] ** VOTE_EXPONENT)
             self._candidates[video].update(candidates[np.argsort(-votes)[:MAX_CANDIDATES]].tolist())
 
 

@@ -86,7 +86,7 @@ def compare(
         SettingsError: The sets are not comparable, or a metric does not apply to them.
         OutputError: The features cannot be read.
     """
-    classes = _parse_metrics(metrics or ())
+    metric_classes = _parse_metrics(metrics or ())
     _check_arguments(ddof, sample_rows, output)
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
     guard.check(output)
@@ -96,9 +96,9 @@ def compare(
     fake = sets[-1]  # a single set is evaluated as the generated one
     metadata = [side.metadata for side in sets]
     provenance = fake.metadata.made_by[0]
-    forced = check_comparable(metadata, force)
-    classes = _select_metrics(classes, real, fake, has_texts=texts is not None)
-    if not classes and output is None:
+    forced_mismatches = check_comparable(metadata, force)
+    metric_classes = _select_metrics(metric_classes, real, fake, has_texts=texts is not None)
+    if not metric_classes and output is None:
         raise SettingsError(
             Message(
                 "pass a second folder, {output} to save a summary, or a single-set metric such as {metrics}",
@@ -106,10 +106,12 @@ def compare(
             )
         )
 
-    standard = match_common_standard(metadata, forced)
+    # The published metric, such as FVD, whose embeddings the sets resemble.
+    standard = match_common_standard(metadata, forced_mismatches)
     video_texts = {} if texts is None else _load_video_texts(texts, sets)
     context = MetricContext(provenance, fake.metadata.key, standard, video_texts, ddof)
-    scorers = [cls(context) for cls in classes]
+    scorers = [cls(context) for cls in metric_classes]
+    # Only some metrics need a random sample of the embeddings.
     sample_size = sample_rows if any(metric.sampled_sets for metric in scorers) else 0
     if real is not None:
         context.reference = real.read([metric for metric in scorers if not metric.is_distance], sample_size, progress)
@@ -118,8 +120,8 @@ def compare(
     if output is not None:
         guard.write_bytes(output, sets[0].render_summary())
 
-    results = {metric: dict(_evaluate(metric, real, fake, forced, progress)) for metric in scorers}
-    return _build_comparison(results, real, fake, forced, sample_size)
+    results = {metric: dict(_evaluate(metric, real, fake, forced_mismatches, progress)) for metric in scorers}
+    return _build_comparison(results, real, fake, forced_mismatches, sample_size)
 
 
 def _check_arguments(ddof: int | None, sample_rows: int, output: str | PathLike[str] | None) -> None:
@@ -151,7 +153,11 @@ def _build_comparison(
     forced: tuple[str, ...],
     sample_size: int,
 ) -> Comparison:
-    """Add baselines, caveats and the protocol to the computed scores. The caveats are also logged as warnings."""
+    """Add baselines, caveats and the protocol to the computed scores. The caveats are also logged as warnings.
+
+    The baselines are added to `results` in place. `forced` lists the mismatches between the sets that the user has
+    accepted with `force`. The protocol is the report's description of the method.
+    """
     sets = [fake]
     baseline_caveats: list[str] = []
     confounders: tuple[str, ...] = ()
@@ -167,7 +173,8 @@ def _build_comparison(
         log.warning(caveat)
     by_name = {name: score for scores in results.values() for name, score in scores.items()}
     protocol = describe_protocol(results, real, fake, forced) if results else ""
-    return Comparison(by_name, forced, confounders, caveats, fake.metadata.made_by[0].as_json(), protocol)
+    provenance = fake.metadata.made_by[0].as_json()
+    return Comparison(by_name, forced, confounders, caveats, provenance, protocol)
 
 
 def _has_baseline(scores: Mapping[str, Score]) -> bool:
@@ -175,18 +182,19 @@ def _has_baseline(scores: Mapping[str, Score]) -> bool:
 
 
 def _add_baselines(results: dict[Metric, dict[str, Score]], estimator: BaselineEstimator) -> list[str]:
-    """Fill in the baselines, and return warnings about the baselines that cannot be estimated."""
-    missing: dict[str, list[str]] = {}
+    """Add the real-vs-real baselines to `results` in place. Return warnings about baselines that are missing."""
+    metrics_by_reason: dict[str, list[str]] = {}
     for metric, scores in results.items():
+        # By default, the baseline is the metric's value on the reference set, which `floor` holds.
         baselines = {name: score.floor for name, score in scores.items()}
         if metric.is_distance and not isinstance(metric, PerVideoMetric):  # its baseline depends on the set sizes
             try:
                 baselines = dict(estimator.estimate(metric))
             except TooFewSamplesError as error:
-                missing.setdefault(str(error), []).append(metric.name)
+                metrics_by_reason.setdefault(str(error), []).append(metric.name)
                 continue
         results[metric] = {name: replace(score, baseline=baselines[name]) for name, score in scores.items()}
-    return [f"no real-vs-real baseline for {', '.join(names)}: {reason}" for reason, names in missing.items()]
+    return [f"no real-vs-real baseline for {', '.join(names)}: {reason}" for reason, names in metrics_by_reason.items()]
 
 
 def _describe_missing_input(metric: type[Metric], real: ComparedSet | None, fake: ComparedSet) -> str:
@@ -207,9 +215,10 @@ def _load_video_texts(
     texts = source if isinstance(source, Mapping) else read_texts(fspath(source))
     matched: dict[SavedOutput, str] = {}
     for side in sets:
-        if side.index is not None:
+        if side.index is not None:  # a summary file has no index of videos
             matched |= match_texts(side.index, texts)
-    missing = [video.name for video in sets[-1].videos if video not in matched]
+    generated = sets[-1]
+    missing = [video.name for video in generated.videos if video not in matched]
     if missing:
         raise SettingsError(
             Message("{texts}: no text for {}, such as {!r}", pluralize(len(missing), "video"), missing[0]),
@@ -221,10 +230,13 @@ def _load_video_texts(
 def _evaluate(
     metric: Metric, real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str], progress: bool
 ) -> Iterator[tuple[str, Score]]:
-    """Yield the name and the score of each value of a metric, with its interval but without its baseline."""
+    """Compute a metric, and yield (name, score) for each of its values. The baselines are added later.
+
+    `forced` lists the mismatches between the sets that the user has accepted with `force`.
+    """
     context = metric.context
-    floors: MetricValues = {}
-    margins: MetricValues = {}
+    floors: MetricValues = {}  # the metric on the reference alone, such as the distance between its two halves
+    margins: MetricValues = {}  # half the width of each confidence interval
     try:
         values = metric(context.reference, context.generated)
     except TooFewSamplesError as error:
@@ -235,7 +247,7 @@ def _evaluate(
     with suppress(TooFewSamplesError):
         margins = bootstrap_margins(metric, context.reference, context.generated, progress)
     video_scores = metric.video_scores(context.generated) if isinstance(metric, PerVideoMetric) else {}
-    standard = context.standard
+    standard = context.standard  # the published metric, such as FVD; only an exact match gets its name
     standard_name = metric.standard_name(standard) if standard and not standard.deviations else None
     num_real = real.count_samples(sampled="reference" in metric.sampled_sets) if real else 0
     video_values = {video: value for video, (value, _weight) in video_scores.items()}
@@ -252,7 +264,7 @@ def _evaluate(
             videos=(real.metadata.videos if real else 0, len(video_scores) or fake.metadata.videos),
             deviations=metric.deviations(),
             per_video=dict(highest_first),
-            sentence="",
+            sentence="",  # filled in below, because the sentence describes this score
             higher_is_better=metric.higher_is_better,
         )
         yield name, replace(score, sentence=describe_method(score, metric, real, fake, forced))
@@ -325,7 +337,7 @@ def _iter_distance_caveats(
     """Yield warnings about properties of the two sets that bias a distance or its confidence interval."""
     num_real, num_fake = real.count_samples(), fake.count_samples()
     dim = fake.metadata.width
-    baselines = ", ".join(metric.name for metric in with_baseline if metric.is_distance)
+    names_with_baseline = ", ".join(metric.name for metric in with_baseline if metric.is_distance)
     fewest = min(num_real, num_fake)
     recommended = MIN_SAMPLES_PER_DIM * dim
     if fewest < recommended and any(isinstance(metric, FrechetDistance) for metric in metrics):
@@ -333,20 +345,30 @@ def _iter_distance_caveats(
             f"only {fewest:,} embeddings for {dim} dimensions: below {recommended:,}, the Fréchet distance is biased "
             "upward. Compare it only with results of the same sample size"
         )
-    if num_real >= 2 * real.metadata.videos or num_fake >= 2 * fake.metadata.videos:
+    has_several_per_video = num_real >= 2 * real.metadata.videos or num_fake >= 2 * fake.metadata.videos
+    if has_several_per_video:
         emphasis = ", especially with prdc" if any(metric.name == "prdc" for metric in metrics) else ""
-        advice = f"compare each value of {baselines} with its baseline" if baselines else "use more videos"
+        advice = (
+            f"compare each value of {names_with_baseline} with its baseline"
+            if names_with_baseline
+            else "use more videos"
+        )
         yield (
             "embeddings of one video are correlated but treated as independent, as in the published code. Sets then "
             f"look farther apart{emphasis}: {advice}"
         )
     per_real, per_fake = num_real / real.metadata.videos, num_fake / fake.metadata.videos
     if max(per_real, per_fake) > MAX_LENGTH_RATIO * min(per_real, per_fake):
-        effect = "Baselines are for videos as long as the reference's" if baselines else "Length affects the metrics"
+        effect = (
+            "Baselines are for videos as long as the reference's"
+            if names_with_baseline
+            else "Length affects the metrics"
+        )
         yield (
             f"reference videos have {per_real:.1f} embeddings on average, and generated ones {per_fake:.1f}. "
             f"{effect}: extract segments of equal length to make them comparable"
         )
+    # The bootstrap resamples groups of videos, and only the generated set has enough groups.
     if len(real.groups) < MIN_GROUPS <= len(fake.groups):
         yield f"intervals treat {real.metadata.location} as fixed: they omit the sampling error of the reference"
     if shared := _get_sources(real) & _get_sources(fake):

@@ -20,15 +20,16 @@ def describe_protocol(
     results: Mapping[Metric, Mapping[str, Score]], real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str]
 ) -> str:
     """Return the report's "Protocol" section: the embeddings and sample sizes, and one line for each metric."""
+    # The published metric, such as FVD, whose embeddings the sets resemble. All metrics share it.
     standard = next(iter(results)).context.standard
-    scores = [score for named in results.values() for score in named.values()]
+    scores = [score for scores_by_name in results.values() for score in scores_by_name.values()]
     sets = [(fake, "generated")]
     if real:
         sets.append((real, "reference"))
     sizes = [_describe_size(side, side.count_samples(), side.metadata.videos, role) for side, role in sets]
     lines = [f"Embeddings: {_describe_features(standard, fake)}.", f"Samples: {' against '.join(sizes)}."]
-    for metric, named in results.items():
-        lines.append(f"{', '.join(named)}: {_describe_metric(metric, sets)}")
+    for metric, scores_by_name in results.items():
+        lines.append(f"{', '.join(scores_by_name)}: {_describe_metric(metric, sets)}")
     if standard and standard.deviations and any(metric.standard_name(standard) for metric in results):
         lines.append(f"Non-standard variant of {standard.name}: {'; '.join(standard.deviations)}.")
     if any(score.interval for score in scores):
@@ -64,6 +65,7 @@ def describe_method(
     if score.interval:
         text += f" (95% interval {' to '.join(map(format_score, score.interval))}, {_describe_bootstrap(real)})"
     text += f": {metric.formula}, on {_describe_features(standard, fake)}, "
+    # `score.rows` and `score.videos` count embeddings and videos, as (reference, generated).
     text += f"for {_describe_size(fake, score.rows[1], score.videos[1], 'generated')}"
     if real and metric.is_distance:
         text += f" against {_describe_size(real, score.rows[0], score.videos[0], 'reference')}"

@@ -67,15 +67,18 @@ def count_sampled(groups: VideoGroups) -> int:
 def read_groups(
     feature_set: FeatureSet, key: str, sample_size: int, scorers: Sequence[VideoScorer], progress: bool
 ) -> list[VideoGroup]:
-    """Read a set into groups, which collect moments, per-video scores and a random sample of the embeddings.
+    """Divide a set's videos into random groups for the bootstrap, and read their embeddings.
+
+    Each group collects moments, per-video scores, and its part of a random sample of `sample_size` embeddings.
 
     The groups and the sample depend on the video names only, not on file order or format.
     """
     names = feature_set.unique_names
     shuffled = sorted(feature_set.videos, key=lambda video: short_hash(names[video]))
     ranks = {video: rank for rank, video in enumerate(shuffled)}
-    *starts, count = np.cumsum([0, *(video.count_measured(key) for video in shuffled)]).tolist()
-    sampled = np.sort(np.random.default_rng(0).choice(count, min(count, sample_size), replace=False))
+    # Number the embeddings of all shuffled videos consecutively, and draw the sample from these numbers.
+    *starts, total = np.cumsum([0, *(video.count_measured(key) for video in shuffled)]).tolist()
+    sampled = np.sort(np.random.default_rng(0).choice(total, min(total, sample_size), replace=False))
     groups = [
         VideoGroup(videos=shuffled[index::NUM_GROUPS], scores={scorer: {} for scorer in scorers})
         for index in range(min(NUM_GROUPS, len(shuffled)))
@@ -86,7 +89,7 @@ def read_groups(
         features = video.load_measured(key)
         for block in video.iter_vectors(key, features):
             group.add(block)
-            first, stop = np.searchsorted(sampled, [start, start + len(block)])
+            first, stop = np.searchsorted(sampled, [start, start + len(block)])  # the sampled numbers in this block
             if stop > first:
                 group.sample.append(block[sampled[first:stop] - start])
             start += len(block)

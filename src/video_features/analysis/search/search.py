@@ -143,17 +143,18 @@ def search(
     if queries is not None:
         all_queries += read_queries(queries)
     _check_queries(all_queries, min_probability)
+    # Refuse to overwrite any input with the results.
     guard = WriteGuard(folder_inputs(folder), queries, *_list_query_inputs(all_queries))
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(FolderItems(load_index(folder), is_lazy=True, key=key), all_queries, options)
-    _warn_about_unmatched(all_queries, rows)
-    table = HitTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
+    hits_by_query = _search_folder(FolderItems(load_index(folder), is_lazy=True, key=key), all_queries, options)
+    _warn_about_unmatched(all_queries, hits_by_query)
+    table = HitTable(chain.from_iterable(hits_by_query[query] for query in all_queries), COLUMNS)
     if output is not None:
         save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
-        write_contact_sheet([(query.label, rows[query]) for query in all_queries], contact_sheet, guard)
+        write_contact_sheet([(query.label, hits_by_query[query]) for query in all_queries], contact_sheet, guard)
     return protect_inputs(table, guard)
 
 
@@ -194,21 +195,21 @@ def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Optio
     """Return the hits of each query. Warns about missing videos, and about hits in videos that have changed."""
     check_outputs(items)
     index = items.index
-    rows: dict[Query, list[Hit]] = {}
+    hits_by_query: dict[Query, list[Hit]] = {}
     spoken = [query for query in queries if isinstance(query, SpokenQuery)]
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(index.root)) as cache:
         if spoken:
             transcripts = select_transcripts(items)
-            rows.update(_search_transcripts(index, transcripts, spoken, cache, options))
+            hits_by_query.update(_search_transcripts(index, transcripts, spoken, cache, options))
         if embedded:
             selected = select_embeddings(items, embedded, options.feature)
-            rows.update(_search_embeddings(index, selected, embedded, cache, options))
-    paths = {row.path for hits in rows.values() for row in hits}
+            hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options))
+    hit_paths = {hit.path for hits in hits_by_query.values() for hit in hits}
     index.warn_about_missing()
-    found = (saved for saved in items.features if saved.is_chosen and saved.video.location in paths)
-    index.warn_about_changed([index.get_video(saved.output) for saved in found])
-    return rows
+    features_with_hits = (saved for saved in items.features if saved.is_chosen and saved.video.location in hit_paths)
+    index.warn_about_changed([index.get_video(saved.output) for saved in features_with_hits])
+    return hits_by_query
 
 
 def _search_transcripts(
@@ -218,10 +219,11 @@ def _search_transcripts(
     cache: IndexCache,
     options: _Options,
 ) -> Iterator[tuple[Query, list[Hit]]]:
+    """Yield each query with its hits in the saved transcripts, ignoring case, accents and punctuation."""
     patterns = [compile_phrase(query.label) for query in queries]
-    new = _list_uncached(index, outputs, cache, FOLDING_VERSION)
-    add = partial(load_folded_text, cache=cache)
-    readable = _index_readable(index.root, outputs, new, add, options.progress)
+    uncached = _list_uncached(index, outputs, cache, FOLDING_VERSION)
+    add_to_cache = partial(load_folded_text, cache=cache)
+    readable = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
     for query, pattern in zip(queries, patterns, strict=True):
         found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
@@ -236,6 +238,7 @@ def _search_embeddings(
     cache: IndexCache,
     options: _Options,
 ) -> Iterator[tuple[Query, list[Hit]]]:
+    """Yield each query with its best hits among the outputs of one embedding space. Indexes new outputs first."""
     vectors = compute_query_vectors(index, space.first, queries)  # first, to report a faulty query before indexing
     has_text = any(isinstance(query, TextQuery) for query in queries)
     to_probability = load_probability_function(space.first) if has_text else None
@@ -244,10 +247,11 @@ def _search_embeddings(
             Message("{min_probability} needs a calibrated model such as SigLIP"), hints=[Hint("use {min_score}")]
         )
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
-    new = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
+    # An output counts as indexed once the cache has its entry `CLASSES_CHUNK`.
+    uncached = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
     with closing(ChunkWriter(cache)) as writer:
-        add = partial(ListedOutput.write_chunks, writer=writer)
-        indexed = _index_readable(index.root, outputs, new, add, options.progress)
+        add_to_cache = partial(ListedOutput.write_chunks, writer=writer)
+        indexed = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
     for first in range(0, len(queries), QUERIES_PER_SCAN):
         batch = slice(first, first + QUERIES_PER_SCAN)
         for query, ranked in zip(queries[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):

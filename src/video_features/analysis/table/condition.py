@@ -120,7 +120,7 @@ def reject_python_syntax(where: str) -> None:
         elif token == ")" and len(has_comparison) > 1:
             has_comparison.pop()
         elif token in COMPARISONS | SEPARATORS:
-            has_comparison[-1] = token in COMPARISONS
+            has_comparison[-1] = token in COMPARISONS  # a separator, such as `and`, starts a new expression
 
 
 class TypeChecker:
@@ -140,9 +140,11 @@ class TypeChecker:
         Raises:
             SettingsError: A column with non-numeric text is used as a number.
         """
-        self._require_number(self._check(self._parse(TOKEN.finditer(self._where))))
+        nodes = self._parse(TOKEN.finditer(self._where))
+        # Checking the types fills `_edits`. The whole condition must be a boolean, which is a number in SQLite.
+        self._require_number(self._check(nodes))
         condition = self._where
-        for (start, end), text in sorted(self._edits.items(), reverse=True):
+        for (start, end), text in sorted(self._edits.items(), reverse=True):  # from the end, so that offsets stay valid
             condition = f"{condition[:start]} {text} {condition[end:]}"
         return condition
 
@@ -159,7 +161,7 @@ class TypeChecker:
                 nodes[-2:] = [_Node(token[0], (nodes[-2].span[0], token.end()))]
             elif word == "from" and nodes and nodes[-1].word == "distinct":  # `is distinct from` is like `is`
                 nodes.pop()
-            elif not word.startswith(("--", "/*")):
+            elif not word.startswith(("--", "/*")):  # skip SQL comments
                 nodes.append(_Node(token[0], token.span()))
         return nodes
 
@@ -168,6 +170,7 @@ class TypeChecker:
         if len(nodes) == 1:  # a single token may be a column that is named like a keyword, such as `match`
             return self._check_term(nodes)
         if nodes and nodes[0].word in ("select", "where", "partition", "order"):
+            # Check all clauses. The result is the part after the first keyword, such as the columns of `select`.
             _, selected, *_ = [self._check(part) for part in _split(nodes, CLAUSES)]
             return selected
         if parts := _split(nodes, {","}):
@@ -176,13 +179,18 @@ class TypeChecker:
             return self._check_numbers(parts)
         if nodes and nodes[0].word == "not":
             return self._check_numbers([nodes[1:]])
+        # `not` (as in `not in`) and `distinct` do not affect the types.
         return self._check_operation([node for node in nodes if node.word not in ("not", "distinct")])
 
     def _check_all(self, parts: Sequence[Sequence[_Node]]) -> list[_Operand]:
         return [value for part in parts for value in self._check(part)]
 
     def _check_operation(self, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Check an expression without `and`, `or` or `not`, by splitting it at the operator of lowest precedence."""
+        """Check an expression without `and`, `or` or `not`, by splitting it at the operator of lowest precedence.
+
+        Returns the operands that the SQL expression can evaluate to, or [] if its type is unknown. Booleans are
+        numbers.
+        """
         if parts := _split(nodes, COMPARISONS | MEMBERSHIP_TESTS, is_comparison=True):
             left, *others = map(self._check, parts)
             for right in others:
@@ -193,7 +201,7 @@ class TypeChecker:
             return [A_NUMBER]
         if parts := _split(nodes, ARITHMETIC):
             return self._check_numbers(parts)
-        if parts := _split(nodes, {"||"}):
+        if parts := _split(nodes, {"||"}):  # string concatenation
             return _derive_text(self._check_all(parts))
         if _split(nodes, {"->", "->>"}):  # a JSON member has any type
             return []
@@ -212,25 +220,25 @@ class TypeChecker:
             return [_Operand("literal", first)]
         if re.fullmatch(NUMBER, first.text):
             return [A_NUMBER]
-        name = self._names.get(_unquote(first.text).lower())
-        if name is None:
+        column = self._names.get(_unquote(first.text).lower())
+        if column is None:  # not a column; [] means that the type is unknown
             return [A_NUMBER] if first.word in ("true", "false") else []
-        content = self._columns[name]
+        content = self._columns[column]
         is_number = content.has_numbers and not content.first_text
-        return [_Operand("number" if is_number else "text", first, name)]
+        return [_Operand("number" if is_number else "text", first, column)]
 
     def _check_call(self, function: str, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Check the arguments of an SQL function, and return the values that it may return."""
-        parts = _split(nodes, {",", "as"}) or [list(nodes)]
+        """Check the argument types of an SQL function. Return the operands that it can evaluate to; [] if unknown."""
+        parts = _split(nodes, {",", "as"}) or [list(nodes)]  # `as` occurs in `cast(x as text)`
         if function in NUMERIC_FUNCTIONS:
             return self._check_numbers(parts)
         first, *others = map(self._check, parts)
         other_values = list(chain.from_iterable(others))
-        if function in CHOOSING_FUNCTIONS:
+        if function in CHOOSING_FUNCTIONS:  # these return one of their arguments
             if function in ("min", "max", "nullif"):
                 self._compare(first, other_values)
             return first + other_values
-        if function == "iif":
+        if function == "iif":  # iif(condition, a, b)
             self._require_number(first)
             return other_values
         if function in TEXT_FUNCTIONS or (function == "cast" and nodes[-1].word == "text"):
@@ -238,7 +246,7 @@ class TypeChecker:
         return [A_NUMBER] if function in COUNTING_FUNCTIONS or function == "cast" else []
 
     def _check_case(self, nodes: Sequence[_Node]) -> list[_Operand]:
-        """Check the content of `case [subject] when … then … else … end`, and return the values of its branches."""
+        """Check the types in SQL's `case [subject] when … then … else … end`, and return its possible results."""
         keywords = [node.word for node in nodes if node.word in ("when", "then", "else")]
         subject, *branches = map(self._check, _split(nodes, keywords))
         results = []
@@ -246,7 +254,7 @@ class TypeChecker:
             if keyword != "when":
                 results += values
             elif nodes[0].word == "when":  # without a subject, each `when` is a condition
-                self._require_number(values)
+                self._require_number(values)  # SQLite's booleans are numbers
             else:
                 self._compare(subject, values)
         return results
@@ -275,11 +283,17 @@ class TypeChecker:
             self._edits[literal.node.span] = "1" if parse_cell(text) else "0"
 
     def _require_number(self, values: Sequence[_Operand]) -> None:
-        """Cast text columns that hold only numbers, such as `007`. Raises SettingsError for other text columns."""
+        """Check operands that an SQL condition uses as numbers.
+
+        For a text column that holds only numbers, such as `007`, a CAST is added to `_edits`. Other text columns raise
+        SettingsError.
+        """
         for value in values:
             if value.kind != "text" or value.node is None:
                 continue
             content = self._columns[value.column]
+            # `first_text` describes the column's first text cell, and `first_word` its first non-numeric cell. A
+            # derived value, such as `lower(x)`, is text even if the column is cast.
             if content.first_word or (value.is_derived and content.first_text):
                 raise SettingsError(
                     Message(

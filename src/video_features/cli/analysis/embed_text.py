@@ -61,5 +61,6 @@ def embed_text(
         return
     path = output or "texts.npy"
     embeddings = api.embed_text(feature, texts, output=path, **settings)
+    # With token features, the texts differ in length. Report the shape of the longest text.
     shape = (len(embeddings), *max(embedding.shape for embedding in embeddings))
     click.echo(f"{display_location(path)}: {' × '.join(map(str, shape))}, float32")

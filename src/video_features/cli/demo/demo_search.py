@@ -65,11 +65,14 @@ class QueryResult:
 
 
 def run_query(demo: DemoSearch, query: str, folder: Path, videos: Sequence[Path]) -> QueryResult:
-    """Search the saved features of `videos`. Any other videos in the folder are ignored."""
+    """Search the saved features of `videos`. Any other videos in the folder are ignored.
+
+    Returns the best hit, and the scores of all time steps of each video.
+    """
     by_path = {video.resolve(): video for video in videos}
     text: str | None = query
     example = None
-    if not demo.is_by_text:
+    if not demo.is_by_text:  # the query is an example frame, such as `a.mp4@2.5`
         name, _, seconds = query.partition("@")
         path = next(video for video in videos if video.name == name)  # the folder may have other videos of that name
         text, example = None, f"{path}@{seconds}"

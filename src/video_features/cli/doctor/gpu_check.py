@@ -50,11 +50,11 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
     if not graph_runners:
         return
     for graphs in graph_runners:
-        graphs.min_launch_fraction = 0
+        graphs.min_launch_fraction = 0  # capture regardless of the expected speedup
     for _ in range(WARM_UP_RUNS):
         observe_run(extractor, clip)
     for graphs in graph_runners:
-        graphs.num_replays = 0
+        graphs.num_replays = 0  # the report must not count the warm-up runs
 
 
 def compare_runs(
@@ -66,7 +66,7 @@ def compare_runs(
         key = stream.key
         if stream.is_autoregressive:
             value = _compare_calls(on_gpu.calls[key], on_cpu.calls[key])
-        elif stream.join is not None:
+        elif stream.join is not None:  # compare the model's raw outputs, before they are joined into time steps
             value = measure_difference(np.concatenate(on_gpu.windows[key]), np.concatenate(on_cpu.windows[key]))
         else:
             value = measure_difference(on_gpu.features.values[key], on_cpu.features.values[key])

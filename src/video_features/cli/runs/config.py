@@ -77,8 +77,8 @@ def config(features: str, output: str | None) -> None:
     for name, selection in selections.items():
         is_shared = all_features.count(selection.feature) > 1
         sections[name if is_shared else str(selection.feature)] = selection
-    classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
-    text = render_config_template(classes, CLI_DEFAULTS, resolve_settings(sections, {}))
+    settings_classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
+    text = render_config_template(settings_classes, CLI_DEFAULTS, resolve_settings(sections, {}))
     if output is None:
         click.echo(text, nl=False)
         return
@@ -134,7 +134,7 @@ class ParsedConfig:
         return ParsedConfig(self.features, paths, list_files, merged)
 
     def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
-        """Validate the settings and build the request, with `paths` first and then the listed videos."""
+        """Validate the settings and build the request. Its videos are `paths`, then the entries of the list files."""
         settings = {**defaults, **self.settings}
         video_root = settings.pop("video_root", None)
         if video_root is not None and not self.list_files:
@@ -153,9 +153,9 @@ class ParsedConfig:
             for file in self.list_files
         )
         # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.
-        num_preloaded = 1 if run.streams_list else None
+        num_preloaded = 1 if run.streams_list else None  # None reads all entries
         preloaded = list(islice(videos, num_preloaded))
-        if not self.paths and not run.streams_list:
+        if not self.paths and not run.streams_list:  # all videos come from list files, and have been read
             return replace(request, videos=ListedVideos(preloaded, video_root), list_file=self.list_files[0])
         return replace(request, videos=chain(self.paths, preloaded, videos))
 
@@ -169,15 +169,18 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
     except SettingsError as error:
         raise SettingsError(f"{where}: {error}") from error
     selections = select_all(features or parsed.features)
-    known = {}
+    setting_names_by_prefix = {}
     for name, (feature, _) in selections.items():
-        known[name] = get_setting_names(registry.family(feature).Settings)
+        setting_names_by_prefix[name] = get_setting_names(registry.family(feature).Settings)
+        # A setting may also be prefixed with the model's feature: `hf_image.fps` instead of `siglip.fps`.
         if any(key.startswith(f"{feature}.") for key in parsed.settings):
-            known[feature] = known[name]
+            setting_names_by_prefix[feature] = setting_names_by_prefix[name]
     other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
-    see = format_config_command(selections)
+    help_command = format_config_command(selections)
     for name in parsed.settings:
-        check_setting_name(name, known, where, also=other_keys, see=see, written_keys=parsed.written_keys)
+        check_setting_name(
+            name, setting_names_by_prefix, where, also=other_keys, see=help_command, written_keys=parsed.written_keys
+        )
     return parsed
 
 
@@ -236,24 +239,27 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
 
     `features` defaults to the features named in `values`. Settings of features that are not extracted are dropped.
     """
-    named = _select_named(values, features)
-    extracted = select_all(features) if features else named
-    rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
-    if named:
-        rest = _keep_extracted(resolve_settings(named, rest), named, extracted)
+    in_config = _select_named(values, features)
+    extracted = select_all(features) if features else in_config
+    remaining = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
+    if in_config:
+        remaining = _keep_extracted(resolve_settings(in_config, remaining), in_config, extracted)
     paths: tuple[str, ...] = ()
     for key in PATH_KEYS:
-        paths += to_string_tuple(key, rest.pop(key, None))
-    list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
-    is_reference = FEATURE_TYPE_KEY in values
-    settings, warnings = _drop_inapplicable_keys(rest, extracted, is_reference=is_reference)
-    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
+        paths += to_string_tuple(key, remaining.pop(key, None))
+    list_files = to_string_tuple(VIDEO_LIST_KEY, remaining.pop(VIDEO_LIST_KEY, None))
+    is_reference = FEATURE_TYPE_KEY in values  # the syntax of the reference tool, v-iashin/video_features
+    settings, warnings = _drop_inapplicable_keys(remaining, extracted, is_reference=is_reference)
+    return ParsedConfig(list(in_config), paths, list_files, settings, tuple(warnings), is_reference, tuple(values))
 
 
 def _drop_inapplicable_keys(
     values: Mapping[str, Any], extracted: Mapping[str, Selection], *, is_reference: bool
 ) -> tuple[dict[str, Any], list[str]]:
-    """Drop empty sections and the reference tool's keys that have no effect. Return the rest, and the warnings."""
+    """Drop empty sections and the reference tool's keys that have no effect. Return the rest, and the warnings.
+
+    `is_reference` says that the config has the syntax of the reference tool, v-iashin/video_features.
+    """
     extracted_features = [selection.feature for selection in extracted.values()]
     known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
     settings, warnings = {}, []
@@ -262,7 +268,7 @@ def _drop_inapplicable_keys(
         is_empty_section = name in (*extracted, *extracted_features) and value is None
         if is_empty_section or name in IGNORED_KEYS:
             continue
-        if is_reference and name in FEATURE_SPECIFIC_KEYS - known:
+        if is_reference and name in FEATURE_SPECIFIC_KEYS - known:  # a setting of a feature that is not extracted
             if value is not None:
                 warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
         else:
@@ -347,11 +353,11 @@ def _keep_extracted(
     extracted_features = {selection.feature for selection in extracted.values()}
     kept = {}
     for key, value in settings.items():
-        name, setting = split_setting_name(key, [*named, *extracted])
-        if not name or name in extracted:
+        prefix, setting = split_setting_name(key, [*named, *extracted])
+        if not prefix or prefix in extracted:
             kept[key] = value
-        elif named_features.count(named[name].feature) == 1 and named[name].feature in extracted_features:
-            kept[f"{named[name].feature}.{setting}"] = value
+        elif named_features.count(named[prefix].feature) == 1 and named[prefix].feature in extracted_features:
+            kept[f"{named[prefix].feature}.{setting}"] = value
     return kept
 
 

@@ -121,22 +121,25 @@ class ClipPlanner:
 def _slide(window: Window, clips: Iterator[_Clip]) -> Iterator[tuple[list[_Clip], _Clip]]:
     """Slide a window over each clip, and number the distinct windows in the order in which they are computed.
 
+    Overlapping clips share windows, which are computed only once. With windows of two frames, the clip [0, 1, 2] has
+    the windows (0, 1) and (1, 2), numbered 0 and 1. The next clip [1, 2, 3] reuses window 1, and adds only (2, 3).
+
     Yields:
         For each clip, the windows that no earlier clip had, and the numbers of all the clip's windows. These numbers
         form the clip of the next model in the chain.
     """
-    outputs: dict[tuple[int, ...], int] = {}  # {the items of a window: the index of its output}
-    count = 0
+    window_numbers: dict[tuple[int, ...], int] = {}  # {the items of a window: the index of its output}
+    next_number = 0
     for items, oldest_needed in clips:
         # Forget the windows that no later clip can contain.
-        outputs = {key: index for key, index in outputs.items() if min(key) >= oldest_needed}
+        window_numbers = {key: index for key, index in window_numbers.items() if min(key) >= oldest_needed}
         new_windows = []
         indices = []
         for start in range(0, len(items) - window.size + 1, window.step):
             key = tuple(items[start : start + window.size])
-            if key not in outputs:
-                outputs[key] = count
-                count += 1
+            if key not in window_numbers:
+                window_numbers[key] = next_number
+                next_number += 1
                 new_windows.append(_Clip(key, oldest_needed))
-            indices.append(outputs[key])
-        yield new_windows, _Clip(indices, min(outputs.values()))
+            indices.append(window_numbers[key])
+        yield new_windows, _Clip(indices, min(window_numbers.values()))

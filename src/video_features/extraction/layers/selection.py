@@ -100,7 +100,7 @@ class GuessedMap:
     is_ambiguous: bool
 
     def describe(self, model_name: str, input_shape: Sequence[int]) -> Message:
-        """Return the warning, with the values of `modules` that confirm or change the guess."""
+        """Return a warning that the feature map to pool was guessed, with hints on how to confirm or change it."""
         reason = "has no single map that is plainly pooled" if self.is_ambiguous else "declares no feature map"
         cause = Message(
             "{} {}, so {pool} takes {}, which has the shape {} for the input {}",
@@ -111,7 +111,7 @@ class GuessedMap:
             (1, *input_shape),
         )
         hints = []
-        if self.module is None:
+        if self.module is None:  # no submodule returns the guessed tensor
             hints.append(
                 Hint("to confirm this, pass the tensor through an nn.Identity, and name that module in {modules}")
             )
@@ -232,15 +232,15 @@ class OutputSelection:
 
     def describe_doubt(self, layers: Sequence[TokenLayout], name: str) -> Message | None:
         """Return a warning if pooling may be wrong because the class token or the tokens' positions are unknown."""
-        unchanged = Hint("{pool} saves all tokens, in the model's order", pool="tokens")
+        keep_tokens_hint = Hint("{pool} saves all tokens, in the model's order", pool="tokens")
         for tokens in layers:
             if self.pool == "cls":
-                if tokens.grid and not tokens.class_tokens:
+                if tokens.grid and not tokens.class_tokens:  # `grid` is empty if the output is a single vector
                     cause = Message(
                         "{} declares no class token, so its first token is saved, which may be a register", name
                     )
                     return to_message(cause, hints=[Hint("{pool} averages the patches", pool="mean")])
-            elif tokens.unknown and self.pool == "tokens":
+            elif tokens.unknown and self.pool == "tokens":  # `unknown` is "positions" or "channels"
                 return Message(
                     "the {} in the output of {} are unknown, so it keeps the model's order", tokens.unknown, name
                 )
@@ -248,11 +248,16 @@ class OutputSelection:
                 cause = Message(
                     "the tokens of {} have no known positions, so their mean includes any class or padding tokens", name
                 )
-                return to_message(cause, hints=[unchanged])
+                return to_message(cause, hints=[keep_tokens_hint])
         return None
 
     def _get_pooled_shape(self, tokens: TokenLayout, name: str) -> tuple[int, ...]:
-        """Return the shape of one tensor after pooling. Raises SettingsError if it cannot be pooled as selected."""
+        """Return the shape of one tensor after pooling. Raises SettingsError if it cannot be pooled as selected.
+
+        `tokens.grid` is the shape of the tensor's patch grid, such as (h, w), and `tokens.width` is its number of
+        channels. `tokens.unknown` names what tracing could not identify. `pool="tokens"` keeps the patch grid, and
+        `token_grid` reduces it to that many rows and columns.
+        """
         needs_positions = self.token_grid is not None or self.pool == "step"
         lacks_positions = needs_positions and tokens.unknown is not None
         lacks_channels = self.pool != "tokens" and tokens.unknown == "channels"

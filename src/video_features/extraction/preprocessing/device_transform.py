@@ -164,8 +164,9 @@ def _yuv_to_rgb(frames: Sequence[YuvPlanes], rows: slice, columns: slice, device
     y = stack_on_device(device, [frame.y[widened] for frame in frames])
     uv = stack_on_device(device, [plane[blocks] for frame in frames for plane in (frame.u, frame.v)])
     count, height, width = y.shape
+    # Each RGB channel is the sum of a term from Y, a term from U and a term from V.
     luma_term, chroma_term = _get_color_terms(frames[0].layout, device)
-    luma = luma_term.apply(y.view(count, 1, height // 2, 2, width))
+    luma = luma_term.apply(y.view(count, 1, height // 2, 2, width))  # each pair of rows shares one chroma row
     from_u, from_v = chroma_term.apply(uv.view(count, 2, 1, height // 2, 1, -1)).unbind(1)  # (n, 3, h / 2, 1, w / 2)
     chroma = (from_u + from_v).repeat_interleave(2, dim=-1)[..., :width]  # an odd width ends with half a block
     rgb = (luma + chroma).clamp_(0, 255).byte().view(count, 3, height, width)
@@ -203,7 +204,7 @@ def matches_ffmpeg_colors(device: torch.device) -> bool:
     """Whether `_yuv_to_rgb` on the device matches FFmpeg on this machine, whose arithmetic depends on the CPU."""
     rng = np.random.default_rng(0)
     for pixel_format in ("yuv420p", "yuvj420p"):
-        decoded = VideoFrame(118, 34, pixel_format)
+        decoded = VideoFrame(118, 34, pixel_format)  # a small test frame, filled with random bytes
         for plane in decoded.planes:
             plane.update(rng.bytes(plane.buffer_size))
         planes = get_yuv_planes(decoded, None)

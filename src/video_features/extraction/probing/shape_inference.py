@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 
 def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool = False) -> Extractor:
-    """Probe the streams whose shape is UNKNOWN_SHAPE, and the user's models that are not probed yet.
+    """Return a copy of the extractor whose output shapes were found by running the models on test input (probing).
+
+    A stream is probed if it declares no shape, or if its model is the user's own.
 
     A dry run downloads weights only if it needs them to find a shape.
 
@@ -33,14 +35,14 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
     """
     streams = []
     for stream in extractor.streams:
-        slot = stream.vf_model_slot
-        if slot.probe is not None:  # `select_outputs` has already probed this stream
+        model_slot = stream.vf_model_slot
+        if model_slot.probe is not None:  # `select_outputs` has already probed this stream
             streams.append(stream)
         elif stream.embedding_shape == UNKNOWN_SHAPE:
             if not _has_one_pass_per_embedding(stream):
                 raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
             streams.append(_OutputProbe(extractor, stream, device).attach())
-        elif slot.is_custom and (not is_dry_run or has_local_weights(extractor)):
+        elif model_slot.is_custom and (not is_dry_run or has_local_weights(extractor)):
             streams.append(_probe_declared(extractor, stream, device))
         else:
             streams.append(stream)

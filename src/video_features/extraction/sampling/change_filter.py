@@ -105,7 +105,10 @@ def summarize_frame(frame: Frame) -> FrameSummary:
 
 
 def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
-    """Average each YUV plane over the grid, normalize the levels, and apply the video's rotation."""
+    """Summarize a frame for change detection: its mean YUV values on a coarse grid, and its full Y plane.
+
+    The means are normalized by the range of the levels. Both arrays are rotated as the video is displayed.
+    """
     layout = planes.layout
     grid = _choose_grid(*planes.y.shape)
     y, u, v = (_to_array(plane) for plane in (planes.y, planes.u, planes.v))

@@ -44,16 +44,20 @@ class ClipLayout:
         return Length(Fraction(self.length * (self.choices.frame_step or 1)), in_frames=True)
 
     def choose_frames(self, grid: StepGrid, step: int) -> Indices:
-        """Return the frame numbers of a step's clip. The window is divided into equal parts, one for each frame."""
+        """Return the numbers of the video frames that form the clip of time step `step`.
+
+        The step's time window is divided into `self.length` equal parts, one for each frame. `grid.locate_frames`
+        converts fractions of the window to fractional frame numbers.
+        """
         choices = self.choices
         # The start and the middle of each part, as fractions of the window.
-        starts = self.slots / self.length
+        starts = self.slots / self.length  # `slots` is 0, 1, 2, …
         middles = starts + 0.5 / self.length
         if choices.sampling == "linspace":
             frames = self._spread_from_first_to_last(grid, step)
         elif choices.sampling == "first":
             frames = round_down(grid.locate_frames(step, starts))
-        elif choices.spreads_clips:
+        elif choices.spreads_clips:  # the clip is stretched over the window, and has no fixed frame rate
             frames = round_down(grid.locate_frames(step, middles))
         # Match FFmpeg's fps filter, which takes the earlier frame if a time falls on the boundary of two frames.
         elif self.fps is not None:

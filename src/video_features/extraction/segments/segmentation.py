@@ -101,7 +101,10 @@ def _suggest_time_unit(track: Track, last_time: Fraction, duration: Fraction) ->
 
 
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
-    """Like `build_frame_filter`, but fast for thousands of segments: only the segments near a frame are tested."""
+    """Return a predicate for whether any segment may need a frame, or None if no frames can be skipped.
+
+    It is fast for thousands of segments, because only the segments near a frame are tested.
+    """
     ordered = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
     ordered.sort(key=lambda sampler: sampler.segment.start)
     if build_frame_filter(ordered) is None:
@@ -135,8 +138,9 @@ class MultiSegmentProcessor:
         return len(self.sample_counts) == len(self._segmentation.segments)
 
     def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
-        """Start the segments that a sample reaches, feed it to all active ones, and yield the ready embeddings."""
+        """Feed a frame or an audio chunk to the segments that it reaches, and yield the embeddings that are ready."""
         segments = self._segmentation.segments
+        # If shots are detected while the video is read, the latest segment may have become shorter since it started.
         if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found a cut
             self._latest = segments[self._num_started - 1]
             self._active[-1].shorten(self._latest)
@@ -167,7 +171,7 @@ class MultiSegmentProcessor:
         # still get time steps, computed from silence.
         for segment in self._segmentation.segments[self._num_started :]:
             grid = self._segmentation.create_sampler(segment).step_grid
-            if grid is None or segment.start >= grid.source_end:
+            if grid is None or segment.start >= grid.source_end:  # no fixed time steps, or past the end of the video
                 break
             self._start_next()
             self._end(self._active[-1])
@@ -212,7 +216,8 @@ class MultiSegmentProcessor:
         """Yield a segment's finished embeddings, with its text. Raises MediaError if their shape changes."""
         while active.embeddings:
             key, embedding = active.embeddings.popleft()
-            if self._shapes.setdefault(key, embedding.value.shape) != embedding.value.shape:
+            first_shape = self._shapes.setdefault(key, embedding.value.shape)
+            if first_shape != embedding.value.shape:
                 raise MediaError(
                     f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
                     "need one size; split the video there"
@@ -227,6 +232,7 @@ class _ActiveSegment:
     """A segment in progress. It trims audio to the segment, and pools the embeddings or clips their end times."""
 
     def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], reduction: Reduction | None) -> None:
+        """Set up the state of one segment. With a `reduction`, each stream's embeddings are pooled into one."""
         sampler = processor.sampler
         self.processor = processor
         self.segment = sampler.segment
@@ -254,15 +260,17 @@ class _ActiveSegment:
         sampler.set_segment(segment)
 
     def push(self, sample: Frame | AudioChunk) -> bool:
-        """Add a sample, and return whether more are needed."""
-        within = _trim_audio(sample, self.segment) if isinstance(sample, AudioChunk) else sample
-        if within is not None and type(sample) not in self._ended_types:
+        """Feed a frame or an audio chunk to this segment, and return whether the segment needs more samples."""
+        trimmed = _trim_audio(sample, self.segment) if isinstance(sample, AudioChunk) else sample
+        if trimmed is not None and type(sample) not in self._ended_types:
             self._has_samples = True
+            # Track how far the segment has been read. Frames determine this, unless the model takes only audio.
             if isinstance(sample, Frame) or isinstance(self.processor.sampler, AudioSampler):
                 _, self._end = self.segment.overlap(sample.seconds, sample.end_seconds)
-            self._add(self.processor.push(within))
+            self._add(self.processor.push(trimmed))
         if self.segment.ends_by(sample.end_seconds):
-            self._ended_types.add(type(sample))
+            self._ended_types.add(type(sample))  # this track, video or audio, has reached the segment's end
+        # Stop waiting for audio once the frames are well past the segment's end.
         audio_overdue = isinstance(sample, Frame) and self.segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
         has_unfinished_track = len(self._ended_types) < len(self.processor.sampler.tracks)
         return has_unfinished_track and not audio_overdue
@@ -291,6 +299,7 @@ class _ActiveSegment:
         An embedding that extends beyond the samples so far is held back, as the segment's end may not be known yet.
         """
         self._unclipped += embeddings
+        # `_unclipped` is a queue of (key, embedding), and `_end` is the end of the samples received so far.
         while self._unclipped and (self.has_ended or self._unclipped[0][1].span.end_seconds <= self._end):
             key, embedding = self._unclipped.popleft()
             if self._poolers:

@@ -48,9 +48,10 @@ class ComputedSteps:
         named = dict(result) if isinstance(result, Mapping) else {name: result}
         texts = _to_texts(named.pop(TEXTS_KEY)) if TEXTS_KEY in named else None
         values = {key: _to_array(key, value) for key, value in named.items()}
-        times = [values.pop(key).astype(np.float64) for key in TIME_KEYS if key in values]
-        if texts is not None and not values:
+        times = [values.pop(key).astype(np.float64) for key in TIME_KEYS if key in values]  # [starts, ends]
+        if texts is not None and not values:  # an output needs at least one array, so save the texts' lengths
             lengths = np.array([len(text) for text in texts], np.int64)
+            # Without times, the time axis is added below.
             values[TEXT_LENGTH_KEY] = lengths if times else lengths.squeeze()
         _check_keys(list(values), has_texts=texts is not None)
         if len(times) == 1:
@@ -145,7 +146,7 @@ class ComputedSteps:
         return values, scales
 
     def iter_warnings(self, stored: Mapping[str, Array], scales: Mapping[str, Array]) -> Iterator[tuple[str, Message]]:
-        """Yield (topic, warning) if there is NaN, and for each array that loses its information by rounding.
+        """Yield (topic, warning) if the values contain NaN, and for each array that rounding makes useless.
 
         `stored` and `scales` are the results of `convert`.
         """
@@ -182,7 +183,10 @@ def _quantize_steps(key: str, floats: Array) -> tuple[Array, Array]:
 
 
 def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
-    """Return whether the rounding errors of the stored values are large compared with how much the values differ."""
+    """Return whether rounding `array` to `stored` has lost the differences between its values.
+
+    If `stored` is quantized to int8, `scales` has the scale of each time step.
+    """
     # Check a sample of rows, with the array viewed as a matrix with `width` columns.
     shape = array.squeeze().shape
     width = shape[-1] if len(shape) > 1 else 1
@@ -193,12 +197,13 @@ def _is_destroyed(array: Array, stored: Array, scales: Array | None) -> bool:
     if scales is not None:
         rows_per_step = len(rows) // len(scales)
         rounded *= scales[sampled // rows_per_step, None]
-    measured = exact[~np.isnan(exact)]
-    if not measured.size:
+    non_nan = exact[~np.isnan(exact)]
+    if not non_nan.size:
         return False
     errors = np.nan_to_num(np.abs(rounded - exact))
-    noise = NOISE_ULPS * np.finfo(array.dtype).eps * np.abs(measured).max()
-    if np.ptp(measured) > noise and errors.max() > MAX_ROUNDING_SHARE * np.ptp(measured):
+    float_noise = NOISE_ULPS * np.finfo(array.dtype).eps * np.abs(non_nan).max()
+    # Compare the error with the range of the values, unless they are constant up to floating-point noise.
+    if np.ptp(non_nan) > float_noise and errors.max() > MAX_ROUNDING_SHARE * np.ptp(non_nan):
         return True
     if scales is not None:  # int8 is expected to round the small columns of an embedding coarsely
         return False
@@ -264,14 +269,15 @@ def _to_array(key: object, value: object) -> Array:
     if array.dtype.kind == "f":
         if np.isinf(array).any():
             hints = ["return NaN for what was not measured"]
+            # The FloatingPointError marks this as a failure that the device, and not the video, may have caused.
             raise MediaError(f"compute returns infinity in {key}", hints=hints) from FloatingPointError()
         return array.copy()
     for dtype in (np.uint8, np.int64):
         if np.can_cast(array.dtype, dtype):
             return array.astype(dtype, order="C")
-    if array.dtype.kind == "u":
+    if array.dtype.kind == "u":  # uint64, the only unsigned type that does not fit into int64
         hints = ["convert it to int64"]
-    elif array.dtype.kind == "U":
+    elif array.dtype.kind == "U":  # strings
         hints = [f"return strings in a dictionary, under the key {TEXTS_KEY}"]
     raise MediaError(f"{cause}, with the dtype {array.dtype}", hints=hints)
 

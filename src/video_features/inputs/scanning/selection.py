@@ -117,7 +117,7 @@ def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool
     """
     files = _list_candidates(listing, rules)
     inputs: list[PathT] = []
-    for group in rules.priority:
+    for group in rules.priority:  # kinds of input, such as videos or audio; the first kind that is present wins
         if group == "frame folders" and rules.root_may_be_video and any(map(_is_gif, files)):
             break  # the GIFs are not animated, so they are the frames of the root folder
         inputs = _list_group(group, files, listing, rules)
@@ -144,7 +144,10 @@ def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> b
 
 
 def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[PathT, FileKind]:
-    """Return {file: kind} for the files that are not skipped. Previews, such as GIFs, get the kind "other"."""
+    """Return {file: kind} for the files that are not skipped. Previews, such as GIFs, get the kind "other".
+
+    Skipped files are recorded in `listing.skipped`, for a later warning.
+    """
     files = dict(listing.files)
     if not rules.applies_skip_rules:
         return files
@@ -152,8 +155,8 @@ def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[Pat
     listing.skipped.add(TEXT_FILES, text_files)
     for path in text_files:
         del files[path]
-    if rules.by_suffix:
-        footage = listing.skipped.select_footage(list(files))
+    if rules.by_suffix:  # the content was not inspected, so any file may be a video
+        footage = listing.skipped.select_footage(list(files))  # drops camera proxies and unfinished downloads
         if len(footage) < len(files):
             files = {path: files[path] for path in footage}
 
@@ -168,6 +171,7 @@ def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[Pat
 def _list_group(
     group: InputGroup, files: Mapping[PathT, FileKind], listing: Listing[PathT], rules: SelectionRules
 ) -> list[PathT]:
+    """Return the entries of a folder that belong to one kind of input, such as its videos or its frame folders."""
     match group:
         case "videos" | "audio":
             media = _list_kind(files, "video" if group == "videos" else "audio")
@@ -242,16 +246,17 @@ def _report_unselected(
         hint = Hint("select them with {pattern}")
         count = pluralize(len(audio), "audio file")
         log.warning(Message("{}: skipped {} next to videos", _display(root), count, hints=[hint]))
-        audio = []
+        audio = []  # do not report these files again below
 
     archives = _list_kind(left_out, "archive")
     frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
     possible_inputs = _list_possible_clips(single_images, rules)
-    if rules.by_suffix:
+    if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
         archives += unnamed_archives
         possible_inputs += [*audio, *unknown]
     warn_skipped_containers(root, archives, frame_folders)
+    # A folder without inputs may itself be read as a video. Its images are then frames, and are not skipped.
     if inputs or not rules.root_may_be_video:
         _warn_skipped_files(root, possible_inputs)
 
@@ -311,7 +316,7 @@ def _describe_archives(root: Location, archives: Collection[PurePath]) -> dict[s
     if not archives:
         return {}
     outer = split_member_path(str(root))
-    if outer is not None:
+    if outer is not None:  # the scanned folder is itself in an archive
         return {_describe(archives, "nested archive"): suggest_unpacking(display_location(outer.archive))}
 
     groups: dict[str, AnyHint] = {}

@@ -103,7 +103,10 @@ class PrecutDetector:
         return self._durations[path]
 
     def judge(self, path: str, segment: Segment | None, duration: float | None) -> Verdict:
-        """Decide whether a file is already trimmed to its time range. Call `add_row` for all rows first."""
+        """Decide whether a file is already trimmed to its time range. Call `add_row` for all rows first.
+
+        `_votes` counts how many files of the table look cut (trimmed) or uncut when each is judged alone.
+        """
         if not may_be_precut(segment, duration) or len(self._segments[path]) > 1:
             return Verdict.UNCUT
         assert segment is not None and segment.end is not None and duration is not None
@@ -121,8 +124,11 @@ class PrecutDetector:
     def list_longer_files(self) -> list[str]:
         """In a table of mostly cut files, return the files that are too long to be recognized as cut.
 
+        A file is "cut" if it is already trimmed to the time range in its row.
+
         A clip that was cut at a keyframe is longer than its range, and cannot be told from a short uncut video.
         """
+        # `_votes` counts the files that look cut or uncut. Stop if no file looks cut, or if more files look uncut.
         if not self._has_found_clip or self._votes[Verdict.CUT] < max(1, self._votes[Verdict.UNCUT]):
             return []
         paths = []
@@ -151,7 +157,7 @@ class PrecutDetector:
 
         Returns None if the file is unreadable, or if its range would fit both a trimmed and an untrimmed file.
         """
-        if len(segments) > 1:
+        if len(segments) > 1:  # a trimmed file would have only one range
             return Verdict.UNCUT
         (segment,) = segments
         if segment.end is None:
@@ -159,7 +165,7 @@ class PrecutDetector:
         duration = self._measure_once(path)
         if duration is None:
             return None
-        if may_be_precut(segment, duration):
+        if may_be_precut(segment, duration):  # the range ends after the file does
             return Verdict.CUT if _has_length(segment, duration) else Verdict.UNCLEAR
         covers_file = segment.start == 0 and segment.end >= duration
         if covers_file or _has_length(segment, duration):

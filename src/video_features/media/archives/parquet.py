@@ -65,10 +65,10 @@ def find_media_columns(table: Any) -> dict[str, FileKind]:
     for kind in COLUMN_KINDS:
         for name in list_declared_columns(schema, kind):
             declared.setdefault(name, kind)
-    others = {name: _sniff_column(table, name) for name in list_file_columns(schema) if name not in declared}
+    sniffed = {name: _sniff_column(table, name) for name in list_file_columns(schema) if name not in declared}
     columns = {name: kind for name, kind in declared.items() if kind in MEDIA_KINDS}
-    for wanted in COLUMN_KINDS:
-        columns |= {name: kind for name, kind in (declared | others).items() if kind == wanted}
+    for wanted in COLUMN_KINDS:  # columns that are already in the dict keep their position
+        columns |= {name: kind for name, kind in (declared | sniffed).items() if kind == wanted}
     return columns
 
 
@@ -77,7 +77,7 @@ def _sniff_column(table: Any, name: str) -> FileKind:
 
     video2dataset names columns after a file extension, such as "mp4". For other names, inspect the first value.
     """
-    kind = classify_file(f"a.{name}")
+    kind = classify_file(f"a.{name}")  # treat the column's name as a file extension
     if kind != "other":
         return kind
     for batch in islice(table.iter_batches(1, columns=[name], use_threads=False), SNIFFED_ROWS):
@@ -152,8 +152,13 @@ class ParquetReader(ArchiveReader):
                 yield member._replace(position=number * self._num_rows + member.position, encoding=column, kind=kind)
 
     def _iter_files(self, column: str, *, is_main: bool) -> Iterator[Member]:
-        """Yield a member for each row, named after the cell's path or, in a plain binary column, after the row's ID."""
+        """Present each cell of a Parquet column as a file in an archive.
+
+        A cell is either a struct of bytes and a path, or plain bytes. The file is named after the path or, for plain
+        bytes, after the row's ID. Each column other than the main column becomes a subfolder.
+        """
         is_binary = not self._table.schema_arrow.field(column).type.num_fields
+        # A column may be named after a file extension, such as "webm".
         suffix = column.rpartition(".")[2] if classify_file(f"a.{column}") in MEDIA_KINDS else "mp4"
         folder = "" if is_main else f"{_to_file_name(column)}/"
         video_ids = self._read_first_of(ID_COLUMNS) if is_binary else [None] * self._num_rows
@@ -165,7 +170,7 @@ class ParquetReader(ArchiveReader):
                 name = PureWindowsPath(path.partition("?")[0]).name.strip(".") or f"{row:06d}"
             if is_binary:
                 name += f".{suffix}"
-            target = path if path and not content else None
+            target = path if path and not content else None  # a cell without bytes links to an external file
             yield Member(folder + name, len(content), row, target=target, is_optional=not is_main)
 
     def _iter_frames(self, column: str) -> Iterator[Member]:

@@ -35,19 +35,20 @@ class Downmixer:
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """Mix a chunk to mono: (n, channels) → (n,)."""
-        channels, in_16_bits = self.settings
+        mode, in_16_bits = self.settings
         waveform = chunk.samples / np.float32(INT16_FULL_SCALE) if in_16_bits else chunk.waveform
         count = waveform.shape[1]
         if count == 1:
             return waveform[:, 0]
-        if channels in ("left", "right", "loudest"):
+        if mode in ("left", "right", "loudest"):
             return np.ascontiguousarray(waveform[:, self._select_channel(chunk, count)])
         weights = self._weights(chunk, count)
         mixed = waveform[:, 0] * weights[0]
         for channel in range(1, count):  # much faster than np.sum over such a short axis
             mixed += waveform[:, channel] * weights[channel]
-        if channels == "mean":
+        if mode == "mean":
             mixed /= np.float32(count)
+        # Warn if the channels are out of phase, and so cancel each other out.
         self._cancellation.add(chunk, waveform, mixed, weights / weights.sum())
         return mixed
 
@@ -59,9 +60,9 @@ class Downmixer:
 
         For the "mean" setting, all weights are 1, and `mix` divides the sum by the number of channels.
         """
-        channels, _ = self.settings
+        mode, _ = self.settings
         ones = np.ones(count, np.float32)
-        if channels == "mean":
+        if mode == "mean":
             return ones
         layout = chunk.layout or f"{count} channels"
         weights = measure_downmix_weights(layout, count)
@@ -97,19 +98,23 @@ class _PhaseCancellationDetector:
     def add(
         self, chunk: AudioChunk, waveform: MonoSamples, mixed: MonoSamples, weights: npt.NDArray[np.floating]
     ) -> None:
-        """Add a chunk with its waveform (n, channels), its mix (n,) and the mixing weights (channels,)."""
+        """Inspect an audio chunk, and warn once the channels have canceled each other out in the mix for too long.
+
+        `waveform` is (n, channels), `mixed` is its mono mix (n,), and `weights` are the mixing weights (channels,).
+        """
         if self._has_warned:
             return
         powers = waveform[::POWER_STRIDE].var(axis=0)
-        if powers.max() < AUDIBLE_POWER:
+        if powers.max() < AUDIBLE_POWER:  # silence says nothing about cancellation
             return
         uncorrelated_mix_power = (powers * np.square(weights)).sum()
-        if mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * uncorrelated_mix_power:
+        is_mix_normal = mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * uncorrelated_mix_power
+        if is_mix_normal:
             self._first = None
             self._duration = Fraction(0)
             self._has_normal_audio = True
             return
-        self._first = self._first or chunk
+        self._first = self._first or chunk  # where the current cancellation began
         self._duration += chunk.end_seconds - chunk.seconds
         if self._duration >= MIN_CANCELLATION_SECONDS:
             self._warn()

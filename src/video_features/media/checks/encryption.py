@@ -60,7 +60,7 @@ class EncryptionGuard:
 
     def error_message(self, packet: Packet[Any]) -> str | None:
         """Return why a packet cannot be decoded, or None if it is not encrypted."""
-        if self.spans:
+        if self.spans:  # the encrypted DTS ranges that the container declares
             # FFmpeg may drop the encrypted packets and end the stream early. The final flush packet, which has no DTS,
             # therefore counts as the start of the first encrypted range.
             ticks = self.spans[0][0] if packet.dts is None else packet.dts
@@ -69,6 +69,7 @@ class EncryptionGuard:
             scheme = self._scheme
         elif packet.has_sidedata("encryption_info"):
             ticks = (packet.pts if packet.pts is not None else packet.dts) or 0
+            # The side data starts with the scheme's four-character code, such as `cenc`.
             scheme = bytes(packet.get_sidedata("encryption_info"))[:4].decode("latin-1")
         else:
             return None
@@ -124,7 +125,7 @@ def _detect_in_mp4(container: Container, stream: Any) -> Encryption | None:
         return Encryption(scheme, spans)
     # A fragmented file has an empty chunk table. FFmpeg then uses only the first description.
     is_fragmented = len(chunks) <= TABLE_HEADER_BYTES
-    if is_fragmented and not schemes[0]:
+    if is_fragmented and not schemes[0]:  # FFmpeg would take the encrypted samples for unencrypted samples
         return Encryption(scheme)
     return None
 
@@ -158,7 +159,12 @@ def _parse_schemes(descriptions: bytes) -> Iterator[str | None]:
 
 
 def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[int]) -> list[tuple[int, float]]:
-    """Return the encrypted DTS ranges, given the `stsc` payload, each description's scheme and each sample's DTS."""
+    """Return the (start, end) DTS ranges of an MP4 track's encrypted samples.
+
+    `chunks` is the payload of the `stsc` box. Each of its entries describes a run of chunks as (first chunk, samples
+    per chunk, number of the sample description). `schemes` has the encryption scheme of each sample description, or
+    None. `ticks` has the DTS of each sample.
+    """
     if not ticks:
         return []
     offsets = range(TABLE_HEADER_BYTES, len(chunks) - CHUNK_ENTRY.size + 1, CHUNK_ENTRY.size)
@@ -188,14 +194,15 @@ def _get_stream_type(stream: Any) -> int:
 
 
 def _detect_in_transport_stream(container: Container, stream: Any) -> str | None:
-    """Return the scheme of a fully scrambled stream. If only parts are scrambled, warn that FFmpeg skips them."""
+    """Return the encryption scheme of an MPEG-TS stream, or None. A partly scrambled stream only gets a warning."""
     if stream.codec_context is not None and _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
         return "SAMPLE-AES"
     scrambled_flags: list[bool] = []  # one for each inspected packet
     with container.open_binary() as file:
-        last = max(0, file.seek(0, io.SEEK_END) - SCRAMBLING_PROBE_BYTES)
-        probes = TS_PROBE_COUNT if container.is_local else 1
-        for start in {k * last // (TS_PROBE_COUNT - 1) for k in range(probes)}:
+        last_offset = max(0, file.seek(0, io.SEEK_END) - SCRAMBLING_PROBE_BYTES)
+        num_probes = TS_PROBE_COUNT if container.is_local else 1
+        # Inspect evenly spaced blocks of a local file, but only the first block of a remote file.
+        for start in {k * last_offset // (TS_PROBE_COUNT - 1) for k in range(num_probes)}:
             file.seek(start)
             scrambled_flags += _read_scrambling_flags(file.read(SCRAMBLING_PROBE_BYTES), stream.id)
     if not any(scrambled_flags):

@@ -91,7 +91,11 @@ class MediaFile:
     def samples(
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
-        """See `MediaSource.samples`. From its first damaged frame on, a track goes through a `DamagedFrameHandler`."""
+        """Decode the tracks, and yield (track, sample). See `MediaSource.samples` for the arguments.
+
+        From its first damaged frame on, a video track goes through a `DamagedFrameHandler`. The caller may remove a
+        track from `tracks` at any time to stop reading it.
+        """
         handlers = self._create_initial_handlers(tracks)
         try:
             for samples in self._passes(tracks, wants, in_step=in_step):
@@ -126,12 +130,16 @@ class MediaFile:
     ) -> Iterator[TrackSamples]:
         """Yield one iterator of samples for each pass over the file.
 
+        `wants` selects the frames that are needed. `in_step` asks for the tracks to be read together, which rules out
+        seeking. The caller may remove a track from `tracks` at any time to stop reading it.
+
         First, each track that can seek gets its own pass. The other tracks then share a sequential pass. Finally, the
         file is reopened for each track that could not take part in the shared pass.
         """
         pending = [track for track in tracks if isinstance(track, FileTrack)]
         if not in_step and not self.container.is_live:
             for track in pending.copy():
+                # If seeking works, this removes the track from `pending`.
                 yield self._read_with_seeking(track, tracks, wants, pending)
         # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.
         shared: dict[Any, FileTrack[Any]] = {}  # {stream: track}

@@ -74,8 +74,11 @@ class VideoEncoder:
         codec: str = "libx264",
         pixel_aspect: Fraction = Fraction(1),
     ) -> None:
-        rate = fps.limit_denominator(MAX_RATE_DENOMINATOR) or fps
-        self._time_base = Fraction(1, rate.numerator * max(1, MAX_TIMESCALE // rate.numerator))
+        """Add a video stream to `container`, with the size, pixel format and color tags of the frame `like`."""
+        rate = fps.limit_denominator(MAX_RATE_DENOMINATOR) or fps  # keep a tiny rate that would round to 0
+        # With a multiple of the rate's numerator, each frame lasts a whole number of ticks.
+        ticks_per_second = rate.numerator * max(1, MAX_TIMESCALE // rate.numerator)
+        self._time_base = Fraction(1, ticks_per_second)
         self._container = container
         self._stream: Any = container.add_stream(codec, rate=rate, options=dict(options or {}))
         context: Any = self._stream.codec_context
@@ -139,13 +142,15 @@ class FrameFormatter:
         has_shifted_fields: bool = False,
         is_blended: bool = False,
     ) -> None:
+        """Choose the size, pixel format and interlacing of all converted frames from the `first` frame."""
         self._is_blended = is_blended
         decoded = self._get_decoded(first)
         self.source_size = _upright_size(decoded)
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
-        is_upside_down = 0 in decoded.mirrored
+        is_upside_down = 0 in decoded.mirrored  # `mirrored` lists the flipped axes
+        # The two fields of an interlaced frame survive only if even lines stay even, and odd lines stay odd.
         are_lines_reordered = decoded.is_transposed or is_upside_down or has_shifted_fields
         has_fields = bool(decoded.pixels.interlaced_frame) and not are_lines_reordered
         self.size = self._choose_size(size, has_fields=has_fields)

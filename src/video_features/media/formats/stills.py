@@ -107,6 +107,7 @@ class Stills:
             raise MediaError(
                 f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
             )
+        # Keep only the options that affect how images are rendered.
         options = ReadOptions(tone_map=options.tone_map, bit_depth=options.bit_depth, background=options.background)
         if options == DEFAULT_READ_OPTIONS:
             return self
@@ -172,12 +173,12 @@ class ImageFolder(Stills):
     ) -> None:
         self._images: Sequence[Path | MemberFile]
         if members:  # the folder is in an archive, and its images are already selected
-            listed = FolderImages([], [], "", Hint(""))
+            listed = FolderImages([], [], "", Hint(""))  # an empty listing: there are no other files to warn about
             self._images = members
         else:
             listed = list_images(Path(identity.location), identity.location)
             self._images = listed.paths
-        if fps is None:
+        if fps is None:  # without a frame rate, the user may have meant the videos beside the images
             _check_no_other_media(listed, identity.location)
         names = [image.name for image in self._images]
         _check_one_series(names, identity.location)
@@ -186,8 +187,8 @@ class ImageFolder(Stills):
 
     def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
         """Warn about files that are left out, and about images that may not be the frames of one video."""
-        _, empty, other_media, hint = listed
-        if samples := find_samples(names):
+        _, empty_files, other_media, hint = listed
+        if samples := find_samples(names):  # name templates of WebDataset samples, such as `KEY.%03d.jpg`
             self.warnings.add(
                 f"reading the series {samples[0]}, {samples[1]} and so on as the seconds of one video",
                 hints=[f"if each series is a separate video, choose one as {self.location}/{samples[0]}"],
@@ -196,14 +197,17 @@ class ImageFolder(Stills):
             self.warnings.add(
                 Message("{source_fps} is set, so reading the images and ignoring {}", other_media), hints=[hint]
             )
-        if empty:
-            self.warnings.add(f"skipped {pluralize(len(empty), 'empty file')} after the last image: {empty[0].name}")
+        if empty_files:
+            self.warnings.add(
+                f"skipped {pluralize(len(empty_files), 'empty file')} after the last image: {empty_files[0].name}"
+            )
         for left, right in pairwise(map(Path, names)):
             if left.stem == right.stem:
                 self.warnings.add(f"each file counts as a frame, although {left.name} and {right.name} may be the same")
                 break
 
     def _picture(self, k: int) -> RGB:
+        """Decode image number `k` of the folder to RGB."""
         path = self._images[k]
         try:
             tags = ColorTags()
@@ -216,6 +220,7 @@ class ImageFolder(Stills):
                     raise MediaError(
                         f"{path}: a multi-frame image in a folder of frames", hints=["pass the file itself"]
                     )
+                # 16-bit color may be decoded twice, so pass a function that opens the image again.
                 return render_image(image, lambda: copies.enter_context(open_image()), tags, self._renderer, str(path))
         except MediaError:
             raise

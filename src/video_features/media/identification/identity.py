@@ -165,6 +165,7 @@ def identify(
         digest = hash_frames(source)
         return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
     if isinstance(source, MemoryVideo):
+        # "array" is the default, so it means that the caller gave no name.
         name = source.name if source.name and array_name == "array" else array_name
         label = PIPE_LOCATION if source.is_from_pipe and name == "array" else name
         return Identity(name, label, f"array sha256:{source.compute_sha256()}", source.size_bytes)
@@ -242,7 +243,7 @@ def _identify_remote_member(url: str, member: MemberPath) -> Identity:
     displayed = display_location(url)
     try:
         archive = open_archive(member.archive)
-    except MediaError:
+    except MediaError:  # not an archive after all
         return _identify_remote(url)
     if member.name and not archive.has(member.name) and not archive.num_listed:
         # What looks like an empty archive may be the server's index page for a folder.
@@ -259,11 +260,11 @@ def _build_member_identity(
     """Return a member's identity, with the name that it would have if `a.zip` were unpacked into a folder `a`."""
     archive_name = Path(display_location(member.archive)).name
     unpacked = PurePosixPath(strip_archive_suffix(archive_name), member.name)
-    if not packed.is_frames:
+    if not packed.is_frames:  # a single file
         name = unpacked.stem
-    elif is_series_path(member.name):
+    elif is_series_path(member.name):  # numbered images, such as `clip/%04d.jpg`
         name = unpacked.parent.name
-    else:
+    else:  # a folder of images
         name = unpacked.name
     archive = packed.archive
     return Identity(
@@ -280,10 +281,12 @@ def _build_member_identity(
 
 
 def _identify_remote(url: str) -> Identity:
+    """Return the name, address and size of the file at a URL. Raises MediaError for a live stream."""
     if NOT_UTF8.search(url):
         raise MediaError(f"{url}: {WRONG_ENCODING_MESSAGE}")
     if is_live_stream(url):
         raise MediaError(f"{display_location(url)}: {LIVE_STREAM_MESSAGE}")
+    # A redacted URL has lost its credentials or its query, so it cannot be requested.
     size = None if is_redacted(url) else get_remote_size(url)
     path = PurePosixPath(url)  # in object storage, `?` and `#` are part of the key
     address = display_location(url)

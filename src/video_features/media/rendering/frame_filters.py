@@ -35,12 +35,13 @@ class Deinterlacer:
         self._count = 0
 
     def push(self, decoded: VideoFrame) -> Iterator[VideoFrame]:
-        """Add a frame, and yield the finished frames. They lag behind, because each frame depends on its neighbors."""
+        """Add a frame, and yield the deinterlaced frames that are ready. They lag, because yadif looks ahead."""
         input_format = decoded.format.name, decoded.width, decoded.height
         if input_format != self._input:
             yield from self.flush()
             self._graph = _build_graph(self._location, Setting("deinterlace"), decoded, ("yadif", "mode=send_frame"))
             self._input = input_format
+        # Save the frame's real timing, which `_pull` restores.
         self._waiting.append((decoded.pts, decoded.dts, decoded.time_base, decoded.duration))
         self._count += 1
         decoded.pts = self._count  # yadif needs timestamps, and changes them
@@ -105,6 +106,8 @@ class Scaler:
         self._aspect = aspect
         self._shorter_side = shorter_side
         self._through_jpeg = through_jpeg
+        # Whether to convert with the color matrix that the video declares, instead of BT.601. Resizing implies this,
+        # unless it imitates frames that were saved as JPEG files.
         self.is_tagged = is_tagged or (shorter_side is not None and not through_jpeg)
         self._location = location
         self._graphs: deque[tuple[tuple[object, ...], Graph]] = deque()  # a pool of idle graphs
@@ -126,6 +129,7 @@ class Scaler:
                 width, height, self._shorter_side, round_to_nearest=self._through_jpeg
             )
         matrix = COLOR_MATRICES.get(int(decoded.colorspace), "bt2020") if is_hdr else self.get_color_matrix(decoded)
+        # Borrow an idle filter graph from the pool that all threads share. Rebuild it if its parameters differ.
         key = decoded.format.name, decoded.width, decoded.height, width, height, matrix, format
         try:
             graph_key, graph = self._graphs.pop()
@@ -149,19 +153,19 @@ class Scaler:
 
 def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | None:
     """Return the scaler that the options require, or None if size and color matrix stay the default."""
-    ratio = Fraction(1)
+    pixel_aspect = Fraction(1)
     if options.square_pixels:  # as in ffmpeg, the container's ratio overrides the codec's
-        ratio = stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or ratio
-    if not Fraction(1, MAX_PIXEL_ASPECT) <= ratio <= MAX_PIXEL_ASPECT:
+        pixel_aspect = stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or pixel_aspect
+    if not Fraction(1, MAX_PIXEL_ASPECT) <= pixel_aspect <= MAX_PIXEL_ASPECT:
         raise MediaError(
-            f"{location}: the file declares a pixel aspect ratio of {ratio.numerator}:{ratio.denominator}, expected "
-            f"at most {MAX_PIXEL_ASPECT}:1",
+            f"{location}: the file declares a pixel aspect ratio of "
+            f"{pixel_aspect.numerator}:{pixel_aspect.denominator}, expected at most {MAX_PIXEL_ASPECT}:1",
             hints=[Hint("remove {square_pixels}")],
         )
-    is_tagged = options.colours == "tagged"
-    if ratio == 1 and options.shorter_side is None and not is_tagged:
+    is_tagged = options.colours == "tagged"  # use the color matrix that the video declares, instead of BT.601
+    if pixel_aspect == 1 and options.shorter_side is None and not is_tagged:
         return None
-    return Scaler(ratio, options.shorter_side, location, through_jpeg=options.through_jpeg, is_tagged=is_tagged)
+    return Scaler(pixel_aspect, options.shorter_side, location, through_jpeg=options.through_jpeg, is_tagged=is_tagged)
 
 
 def _square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transposed: bool) -> tuple[int, int]:

@@ -155,7 +155,10 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
 def get_exact_frame_times(
     track: VideoFileTrack, until: Fraction | None = None, *, trusts_packets: bool = True
 ) -> ReadableFrames:
-    """Like `read_frame_times`, but cached. If some packets may yield no frame, the times come from decoding.
+    """Return the frames' presentation times, and the error that ended decoding early, if any.
+
+    The times come from the packets if each packet is sure to yield a frame. Otherwise, the video is decoded, and the
+    result is cached.
 
     Args:
         until: Frames after this time are not needed, and may be missing from the result.
@@ -163,6 +166,7 @@ def get_exact_frame_times(
     """
     packets = _get_index_of_frames(track) if trusts_packets else None
     if packets is not None and _has_intact_ends(track, packets):
+        # A placeholder is a tiny packet without a frame of its own, as after Xvid's packed B-frames.
         has_placeholders = track.codec == "mpeg4" and packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES
         if not has_placeholders:
             return ReadableFrames(packets.frame_times(track))
@@ -183,8 +187,10 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
     packets = None
     with log_and_ignore(FFMPEG_ERRORS, log, "Decoding to find the frame times"), track.reopen() as reopened:
         packets = build_packet_index(reopened, trusts_order=True)
+    # The packets must form well-ordered GOPs, from a first keyframe to the declared end.
     if packets is None or not packets.can_skip_gops or not _has_intact_ends(track, packets):
         return None
+    # Also give up if the PTS may be guessed, if a packet is too small to hold a frame, or if the file is truncated.
     if _may_lack_pts(track, packets) or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES or track.lacks_bytes():
         return None
     return packets.frame_times(track)
@@ -202,6 +208,7 @@ def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
     # A delay of one frame proves nothing, because FFmpeg uses the same delay for derived PTS. MPEG-1 and MPEG-2 are
     # exceptions, for which FFmpeg reads the real frame order from the bitstream.
     may_be_assumed = delay == 1 and track.codec not in ("mpeg1video", "mpeg2video")
+    # With real PTS, the first PTS equals the DTS of packet number `delay`. Slices allow for shorter videos.
     return may_be_assumed or packets.pts[:1] != packets.dts[delay : delay + 1]
 
 
@@ -307,6 +314,8 @@ class _IndexBuilder:
         if may_be_encrypted and self._encryption_guard.error_message(packet) is not None:
             return False
         size, pts = packet.size, packet.pts
+        # An empty packet is either the final flush packet, which is harmless, or repeats the previous frame, which the
+        # index cannot represent.
         if not size:
             self._has_ended = True
             return not is_repeat_packet(packet)
@@ -318,6 +327,7 @@ class _IndexBuilder:
         return True
 
     def _append(self, packet: Packet[Any], pts: int, size: int) -> None:
+        """Record a packet's timestamps, and whether it is displayed and is a keyframe."""
         packets, parser = self._packets, self._parser
         index = len(packets.pts)
         dts = packet.dts
@@ -330,6 +340,7 @@ class _IndexBuilder:
             self._displayed.append(index)
         if packet.is_keyframe and (is_displayed or index == 0):
             packets.keyframes.append(index)
+            # Collect the distinct SPS and PPS headers. If they vary between keyframes, no GOP can be skipped.
             self._parameter_sets.add(parser.parameter_sets(packet) if parser else ())
         if self._is_hevc and (parser is None or not parser.is_base_layer(packet)):
             packets.can_skip_nonreference = False  # a higher temporal layer may refer to "non-reference" frames
@@ -342,6 +353,7 @@ class _IndexBuilder:
         video_end = int(np.add(packets.pts, self._durations).max())
         packets.file_end = container.latest_seconds(stream_ends | {stream: video_end})
         displayed = self._list_displayed_packets()
+        # Sort the indices of the displayed packets by PTS, and store them compactly as int64.
         order = np.asarray(packets.pts)[displayed].argsort(kind="stable")
         packets.display_order = array("q", np.asarray(displayed)[order].tobytes())
         if displayed:
@@ -381,12 +393,13 @@ def _has_ordered_gops(packets: PacketIndex) -> bool:
     Each keyframe must be displayed after all frames of earlier GOPs. No frame may be displayed before the keyframe of
     the previous GOP.
     """
+    # A displayed packet that is stored before the first keyframe belongs to no GOP.
     if not packets.keyframes or packets.keyframes[0] > min(packets.display_order, default=0):
         return False
     latest_pts = None  # of all earlier GOPs
     previous_keyframe = 0
     for first, stop in pairwise([*packets.keyframes, len(packets.pts)]):
-        pts = packets.pts[first:stop]
+        pts = packets.pts[first:stop]  # of one GOP; `pts[0]` belongs to its keyframe
         if latest_pts is not None and (pts[0] <= latest_pts or min(pts) <= packets.pts[previous_keyframe]):
             return False
         latest_pts = max(pts) if latest_pts is None else max(latest_pts, *pts)

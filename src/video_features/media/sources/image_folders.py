@@ -64,25 +64,28 @@ class FolderImages(NamedTuple):
 
 
 def list_images(folder: Path, location: str, members: Mapping[Path, int] | None = None) -> FolderImages:
-    """List the images of a folder or a series. Raises MediaError if it has no images, or an unreadable image.
+    """List the images of a folder, or of a numbered series such as `folder/%04d.jpg`.
+
+    Raises MediaError if there are no images, or if an image is unreadable.
 
     Args:
         members: For a folder in an archive, its files and their sizes.
     """
-    series = None
+    series_pattern = None
     if is_series_path(folder):
-        series = compile_template(folder.name)
+        series_pattern = compile_template(folder.name)
         folder = folder.parent
     files = defaultdict[str, list[Path]](list)
     for path in members or _list_files(folder):
-        if not is_system_file(path.name) and (series is None or series.fullmatch(path.name)):
+        if not is_system_file(path.name) and (series_pattern is None or series_pattern.fullmatch(path.name)):
             files[path.suffix.lower()].append(path)
 
+    # GIFs count only if there are no other images.
     images = _select(files, IMAGE_SUFFIXES) or _select(files, PREVIEW_SUFFIXES)
     _check_image_formats(files, images, location)
     if not images:
-        raise _no_images_error(folder, files, location, is_series=series is not None)
-    num_frames = _count_frames(images, members)
+        raise _no_images_error(folder, files, location, is_series=series_pattern is not None)
+    num_frames = _count_frames(images, members)  # excludes empty files at the end, which are returned separately
     other_media, hint = _describe_other_media(files, images)
     return FolderImages(images[:num_frames], images[num_frames:], other_media, hint)
 

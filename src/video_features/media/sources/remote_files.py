@@ -114,6 +114,7 @@ def _open_http(url: str, fs: Any, path: str, **options: Any) -> Any:
     size: int | None = info["size"]
     if info.get("mimetype") in HTML_TYPES:
         _check_not_html(url, fs, path, info.get("url", url))
+    # fsspec sets "partial" to False if the server declares that it does not support range requests.
     if size and info.get("partial", True):
         file = fs.open(path, "rb", size=size, **options)
         if _supports_ranges(url, file):
@@ -167,10 +168,11 @@ def _check_not_html(url: str, fs: Any, path: str, final_url: str) -> None:
     """Raise MediaError for a web page. The content is checked because some servers label any unknown file text/html."""
 
     def read_head() -> bytes:
-        with fs.open(path, "rb", block_size=0, size=1) as stream:
+        with fs.open(path, "rb", block_size=0, size=1) as stream:  # `block_size=0` streams the response
             return stream.read(512)
 
-    if _with_retries(url, read_head).lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"<"):
+    head = _with_retries(url, read_head).lstrip(b"\xef\xbb\xbf \t\r\n")  # skip a UTF-8 BOM and whitespace
+    if head.startswith(b"<"):
         location, final = display_location(url), display_location(final_url)
         redirect = "" if final == location else f", from {final}"
         raise MediaError(
@@ -240,7 +242,7 @@ def _with_retries(
             return request()
         except VideoFeaturesError:
             raise
-        except reraise:
+        except reraise:  # the exception type that the caller handles itself
             raise
         except Exception as error:
             # fsspec wraps many HTTP errors in a FileNotFoundError.
@@ -303,6 +305,7 @@ def _describe_proxy(url: str) -> str:
 
 
 def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) -> str:
+    """Explain why no connection could be opened, and whether the server or a proxy is at fault."""
     server = url_host(url)
     cause = error.os_error
     if is_certificate_error(error):

@@ -55,24 +55,27 @@ class LiveVideoClock:
         self._stall_start = Fraction(0)
 
     def correct(self, timestamp: Fraction) -> Fraction:
-        """Return the time of the next frame."""
+        """Return a frame's time in seconds, with jumps and stalls removed. Call this once for each frame, in order."""
         last_timestamp, self._last_timestamp = self._last_timestamp, timestamp
         if last_timestamp is None:
             return timestamp
-        previous = last_timestamp + self._offset
+        previous_seconds = last_timestamp + self._offset
         step = timestamp - last_timestamp
-        if abs(step) < MAX_STALLED_STEP * min(self._frame_duration, CLOCK_RESET_SECONDS):
-            seconds = self._time_stalled_frame(previous, step)
+        is_stalled = abs(step) < MAX_STALLED_STEP * min(self._frame_duration, CLOCK_RESET_SECONDS)
+        if is_stalled:
+            seconds = self._time_stalled_frame(previous_seconds, step)
         else:
             self._stalled_frames = 0
-            seconds = previous + self._correct_step(previous, step)
+            seconds = previous_seconds + self._correct_step(previous_seconds, step)
         self._offset = seconds - timestamp
         return seconds
 
     def _time_stalled_frame(self, previous: Fraction, step: Fraction) -> Fraction:
         """Return the time of a frame whose timestamp has barely advanced.
 
-        A few such frames keep their timestamps. In a longer stall, frames are spaced by the recent average duration.
+        `previous` is the previous frame's corrected time, and `step` is the difference between the two timestamps.
+
+        A few stalled frames keep their timestamps. In a longer stall, frames are spaced by the recent average duration.
         """
         if not self._stalled_frames:
             self._stall_start = previous
@@ -114,22 +117,28 @@ class LiveAudioAligner(AudioAligner):
         self._stalled_seconds = Fraction(0)
 
     def shift(self, seconds: Fraction, step: Fraction | None, position: Fraction, length: Fraction) -> Fraction:
+        """Return the seconds of silence to insert before an audio chunk or, if negative, to cut from its start.
+
+        The chunk has the timestamp `seconds` and the duration `length`. `step` is the difference from the previous
+        timestamp, and `position` is the end of the audio so far.
+        """
         if step is not None and abs(step) < MAX_STALLED_STEP * length:
             self._continue_stall(seconds, position, length)
             return Fraction(0)
         self._stalled_seconds = Fraction(0)
         ahead = seconds + self._clock_offset - position
-        if ahead > MAX_OUTAGE_SECONDS:
+        if ahead > MAX_OUTAGE_SECONDS:  # too long for an outage, so the sender's clock has changed
             _report_jump(self._faults, "audio", position, ahead)
             self._clock_offset -= ahead
             return Fraction(0)
-        resets, overlaps = self._resets.count, self._overlaps.count
+        # The base class counts the faults that it repairs. Compare its counts to see which fault occurred.
+        resets_before, overlaps_before = self._resets.count, self._overlaps.count
         shift = super().shift(seconds, step, position, length)
         if shift > 0:
             self._faults.report("the audio timestamps have a gap", position, f"{float(shift):.2f} s of silence fill it")
-        elif self._overlaps.count > overlaps:
+        elif self._overlaps.count > overlaps_before:
             self._faults.report("the audio timestamps overlap", position, "later samples are dropped")
-        elif self._resets.count > resets:
+        elif self._resets.count > resets_before:
             _report_jump(self._faults, "audio", position, ahead)
         return shift
 

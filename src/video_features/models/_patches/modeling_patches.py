@@ -83,6 +83,8 @@ def inspect_patches(
                 layouts = find_layouts(model, images, lambda batch: list_tensors(forward_features(batch)))
                 if len(layouts) == 1 and len(layouts[0].grid) == 2:  # some models return only their class token
                     return {"layouts": [vars(layouts[0])], "uses_forward_features": True}
+            # As in timm's `forward_intermediates`, `indices=1` selects the last layer. Each layer gives its maps
+            # (1, D, h, w), and its prefix tokens, of which the first is the class token.
             layers = read_maps(model, images, indices=None if all_layers else 1, norm=not all_layers, stop_early=False)
     except (AssertionError, AttributeError, TypeError, RuntimeError) as error:
         raise SettingsError(

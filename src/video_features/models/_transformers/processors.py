@@ -60,8 +60,8 @@ def describe_image_processor(processor: Any) -> dict[str, Any]:
     """Return the fields of an `ImageTransform` that matches the processor, as verified on random images."""
     name = type(processor).__name__
     try:
-        generic = _parse_processor(processor)
-        specific = _apply_model_options(generic, processor)
+        generic = _parse_processor(processor)  # from the options that all processors have
+        specific = _apply_model_options(generic, processor)  # with the architecture's own options too
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise ConversionError(f"{name} is not supported ({one_line_message(error)})") from error
     images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
@@ -148,7 +148,8 @@ def _parse_processor(processor: Any) -> ImageTransform:
     if processor.do_center_crop:
         fields["crop"] = (crop["height"], crop["width"])
     # Rescaling and normalization become a lookup table: the processor's output for a ramp of all pixel values.
-    ramp = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))
+    ramp = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))  # (H, W, 3); column x has the value x
+    # Keep one row of the output: (3, LEVELS).
     values = apply_image_processor(processor, ramp, do_resize=False, do_center_crop=False)[:, 0]
     return ImageTransform(**fields, values=tuple(map(tuple, values.astype(float).tolist())))
 

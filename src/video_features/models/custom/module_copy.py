@@ -25,7 +25,7 @@ Copies = dict[int, Any]  # {id of an original object: its copy}, like the memo o
 
 
 def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
-    """Return a copy whose hooks and replaced methods refer to the copy."""
+    """Deep-copy a module, using `copy_tensor` for its tensors. Hooks and patched methods then refer to the copy."""
     # Copy the tensors first, so that `deepcopy` reuses these copies. By itself, it would double the GPU memory in use,
     # and would reject computed tensors, such as the weights of `weight_norm`.
     copies: Copies = {}
@@ -36,6 +36,7 @@ def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> n
             if id(tensor) not in copies:
                 copies[id(tensor)] = copy_tensor(tensor)
     copied = copy.deepcopy(module, copies)
+    # `deepcopy` does not copy functions, so their closures still refer to the original module.
     for submodule in copied.modules():
         attributes = vars(submodule)
         for table in (attributes, attributes["_forward_hooks"], attributes["_forward_pre_hooks"]):
@@ -79,6 +80,7 @@ def _rebind(value: Any, copies: Copies) -> Any:
         copies[id(value)] = value  # a placeholder that ends the recursion if the function refers to itself
         copies[id(value)] = _rebind_function(value, copies)
         return copies[id(value)]
+    # Below, `parts` is empty if no part refers to a copied object.
     if isinstance(value, MethodType):
         parts = _rebind_all([value.__func__, value.__self__], copies)
         return MethodType(*parts) if parts else value
@@ -107,6 +109,7 @@ def _rebind_function(function: FunctionType, copies: Copies) -> FunctionType:
     """Return a function whose globals, defaults and closure refer to the copied objects, and not to the originals."""
     code, namespace = function.__code__, function.__globals__
     names = _list_used_globals(function)
+    # `_rebind_all` returns an empty tuple if none of the values refers to a copied object.
     used_globals = _rebind_all([namespace[name] for name in names], copies)
     defaults = _rebind_all(function.__defaults__ or (), copies)
     closure = _rebind_all(function.__closure__ or (), copies)

@@ -54,8 +54,8 @@ def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
 
     The camera motion is estimated and undone first. The optical flow that remains is the motion of objects.
     """
-    shared = before.area.intersect(after.area)
-    crops = [shared.relative_to(frame.area).crop(frame.pixels) for frame in (before, after)]
+    shared_area = before.area.intersect(after.area)
+    crops = [shared_area.relative_to(frame.area).crop(frame.pixels) for frame in (before, after)]
     size = get_scaled_size(crops[0], SHORTER_SIDE)
     first, second = (cv2.GaussianBlur(resize(crop, size), (3, 3), 0) for crop in crops)
     if not _find_differences(first, second, misalignment=0).any():
@@ -67,13 +67,15 @@ def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
     moved_positions = cv2.perspectiveTransform(positions, camera)
     aligned = _warp(second, moved_positions, fill=first)
     aligned = _warp(_match_exposure(second, aligned, first), moved_positions, fill=first)
-    objects = 0.0
+    object_motion = 0.0
     differs = _find_differences(first, aligned, MISALIGNMENT)
     if differs.any():
         flow = _compute_flow(first, aligned)
-        objects = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
+        object_motion = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
         aligned = _warp(aligned, positions + flow, fill=first)
-    return Change(_mean_length(moved_positions - positions), objects, correlation=_correlate_details(first, aligned))
+    return Change(
+        _mean_length(moved_positions - positions), object_motion, correlation=_correlate_details(first, aligned)
+    )
 
 
 def _match_exposure(image: Gray, aligned: Gray, reference: Gray) -> Gray:
@@ -89,6 +91,7 @@ def _match_exposure(image: Gray, aligned: Gray, reference: Gray) -> Gray:
 def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
     """Return the background's motion as a (3, 3) homography, or the identity if too little can be tracked."""
     starts, ends = _track_corners(first, second)
+    # The tracked corners count as background only if there are enough of them, spread over enough of the frame.
     if len(starts) < MIN_TRACKS or cv2.contourArea(cv2.convexHull(starts)) < MIN_BACKGROUND_SHARE * first.size:
         return np.eye(3)
     similarity, _ = cv2.estimateAffinePartial2D(starts, ends, method=cv2.LMEDS)

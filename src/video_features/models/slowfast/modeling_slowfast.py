@@ -180,7 +180,10 @@ def to_pytorchvideo_name(name: str) -> str:
 
 
 def to_pytorchvideo_module(module: str) -> str:
-    """Convert our name of a submodule to pytorchvideo's, or return it unchanged if pytorchvideo has no equivalent."""
+    """Convert our name of a submodule to pytorchvideo's, or return it unchanged if pytorchvideo has no equivalent.
+
+    For example, `fast.layer2.0` becomes `blocks.2.multipathway_blocks.1.res_blocks.0`.
+    """
     pathway, _, rest = module.partition(".")
     if pathway == "fc":
         return "blocks.6.proj"

@@ -161,24 +161,24 @@ def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     """
     config = checkpoint.load_config()
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
-    needs = f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz"
+    requirement = f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz"
     advice = "use the preprocessor_config.json of the Whisper model that this one is based on"
     try:
         transform = unwrap_conversion(describe_audio_processor(extractor, "whisper"))
     except ConversionError as error:
-        raise SettingsError(f"{needs}, but {error}; {advice}") from error
+        raise SettingsError(f"{requirement}, but {error}; {advice}") from error
     if (extractor.sampling_rate, extractor.n_samples) != (SAMPLE_RATE, WINDOW):
-        raise SettingsError(f"{needs}; {advice}")
+        raise SettingsError(f"{requirement}; {advice}")
     generation = _read_generation_config(checkpoint)
     layers, heads = config.decoder_layers, config.decoder_attention_heads
     upper_heads = [[layer, head] for layer in range(layers // 2, layers) for head in range(heads)]
-    declared = generation.get("alignment_heads") or []
+    declared_heads = generation.get("alignment_heads") or []
     # Distilled models may inherit the list of their teacher, which has more layers.
-    are_valid = bool(declared) and all(layer < layers and head < heads for layer, head in declared)
+    are_valid = bool(declared_heads) and all(layer < layers and head < heads for layer, head in declared_heads)
     suppressed = generation.get("suppress_tokens") or getattr(config, "suppress_tokens", None) or []
     return {
         "transform": transform,
-        "alignment_heads": declared if are_valid else upper_heads,
+        "alignment_heads": declared_heads if are_valid else upper_heads,
         "has_alignment_heads": are_valid,
         "vocabulary": {**_inspect_tokenizer(checkpoint, config), "suppressed": suppressed},
         "task_defaults": asdict(_read_task_defaults(checkpoint, config, generation)),
@@ -186,20 +186,21 @@ def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
 
 
 def _read_task_defaults(checkpoint: TransformersCheckpoint, config: Any, generation: dict[str, Any]) -> TaskDefaults:
+    """Read Whisper's default language and task from the `generation` config and the model's `config`."""
     language, task = generation.get("language"), generation.get("task")
     if task not in (None, "transcribe", "translate"):
         path = checkpoint.folder / GENERATION_CONFIG
         raise WeightsError(f"{path}: unknown task {short_repr(task)}; change it to transcribe or translate")
-    forced, forced_by = generation.get("forced_decoder_ids"), GENERATION_CONFIG
-    if forced is None:
-        forced, forced_by = getattr(config, "forced_decoder_ids", None), CONFIG_FILE
+    forced_ids, declaring_file = generation.get("forced_decoder_ids"), GENERATION_CONFIG
+    if forced_ids is None:
+        forced_ids, declaring_file = getattr(config, "forced_decoder_ids", None), CONFIG_FILE
     return TaskDefaults(
         language=str(language).strip("<|>") if language else None,
         task=task,
-        forced_tokens=[token for _position, token in forced or ()],
-        forced_by=forced_by,
+        forced_tokens=[token for _position, token in forced_ids or ()],
+        forced_by=declaring_file,
         is_multilingual=generation.get("is_multilingual") is not False,
-        is_distilled=config.decoder_layers == 2 and config.encoder_layers > 2,
+        is_distilled=config.decoder_layers == 2 and config.encoder_layers > 2,  # as in Distil-Whisper
     )
 
 
@@ -212,7 +213,7 @@ def _read_generation_config(checkpoint: TransformersCheckpoint) -> dict[str, Any
 
 
 def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[str, Any]:
-    """Return the fields of `Vocabulary`, except `suppressed`."""
+    """Return Whisper's special token IDs, text tokens and languages, as keyword arguments for `Vocabulary`."""
     from transformers.convert_slow_tokenizer import bytes_to_unicode
     from transformers.models.whisper.tokenization_whisper import LANGUAGES, TO_LANGUAGE_CODE
 
@@ -235,12 +236,13 @@ def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[
         )
     # Byte-level BPE spells each byte as a printable character. Map these characters back to their bytes.
     to_latin1 = {ord(character): byte for byte, character in bytes_to_unicode().items()}
+    # The text tokens precede all special tokens.
     tokens = tokenizer.convert_ids_to_tokens(list(range(ids["<|endoftext|>"])))
-    codes = LANGUAGES if config.vocab_size >= MULTILINGUAL_VOCABULARY_SIZE else ()
+    language_codes = LANGUAGES if config.vocab_size >= MULTILINGUAL_VOCABULARY_SIZE else ()
     return {
         **{field: ids[f"<|{name}|>"] for field, name in special.items()},
         "pieces": [token.translate(to_latin1) for token in tokens],
-        "languages": {code: ids[f"<|{code}|>"] for code in codes if f"<|{code}|>" in ids},
+        "languages": {code: ids[f"<|{code}|>"] for code in language_codes if f"<|{code}|>" in ids},
         "language_names": TO_LANGUAGE_CODE,
         "max_tokens": config.max_target_positions,
     }

@@ -137,7 +137,7 @@ class VGGish(AudioModel):
             build_model=self.build_pca,
             embedding_shape=embeddings.embedding_shape,
             preprocess=lambda embedding: embedding,
-            over=embeddings.changed(key="embeddings"),
+            over=embeddings.changed(key="embeddings"),  # the stream whose outputs are this stream's inputs
         )
         return [quantized]
 

@@ -80,7 +80,7 @@ class Packer:
         )
 
     def pack(self, *, everything: bool) -> int:
-        """Pack the unpacked videos and return their number. Raises OutputError or WriteError.
+        """Move finished videos from their own files into shards, and count them. Raises OutputError or WriteError.
 
         A shard is written atomically, and only then are its source files removed. Leftovers of an interrupted call are
         cleaned up. With `everything`, also write partial shards and drop superseded versions of videos.
@@ -130,7 +130,7 @@ class Packer:
             self._shards.remove(file)
 
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
-        """Yield the unpacked videos, then remove the files of videos that an interrupted call already packed.
+        """Yield the videos that are not in a shard yet. Then remove the leftover files of already packed videos.
 
         Videos without time steps fit any schema. They come last, so that they can join the shard of another video.
         """
@@ -158,7 +158,10 @@ class Packer:
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
-        """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too."""
+        """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too.
+
+        Groups that do not fill a shard are yielded only with `everything`.
+        """
         groups: dict[str, list[_UnpackedVideo]] = {}
         filled_fraction: dict[str, float] = {}  # the fraction of a shard that each group takes
         schema = ""
@@ -166,6 +169,7 @@ class Packer:
             # A video that fits any schema joins the group of the previous video.
             if self._dataset.format.has_schema and not item.video.entry.fits_any_schema:
                 schema = item.video.entry.schema
+            # If the video would overflow a group that is not empty, finish that group first.
             if filled_fraction.get(schema, 0) and filled_fraction[schema] + item.shard_fraction > 1:
                 yield groups.pop(schema)
                 filled_fraction[schema] = 0
@@ -206,6 +210,7 @@ class Packer:
         A shard is left out if `new_videos` replace all of its videos. Lance is the exception, because its manifest
         briefly lists the old and the new shard together.
         """
+        # Only a format with a manifest, such as Lance, has a `commit` function.
         superseded = set() if self._dataset.format.commit else {video.listed.name for video in new_videos}
         videos = []
         for file, index in self._shards.get_current().items():
@@ -301,14 +306,15 @@ class Packer:
             raise WriteError(f"{display_location(location)}: cannot be read back")
 
     def _commit(self, without: str = "") -> None:
-        """List the current shards except `without` in the format's manifest. Call this before removing a shard."""
-        if self._dataset.format.commit is None:
+        """Update the dataset's manifest to list all shards except `without`. Call this before removing a shard."""
+        if self._dataset.format.commit is None:  # the format has no manifest
             return
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
         if without and not files:  # a manifest cannot be empty, so delete the manifest along with the last shard
             root = posixpath.dirname(posixpath.dirname(without))
             data_prefix = f"{posixpath.dirname(without)}/"
             stats = self._storage.stat_files(root)
+            # The manifest is everything except the folder of the shards and hidden files.
             self._storage.remove(name for name in stats if not name.startswith((data_prefix, f"{root}/.")))
         elif files:
             try:
@@ -440,7 +446,7 @@ class BackgroundPacker:
             self._pack(everything=False)
 
     def _pack(self, *, everything: bool) -> None:
-        """Pack each dataset.
+        """Pack the finished videos of each dataset into shards.
 
         Errors in the background only log a warning, because the final call, with `everything=True`, tries again. An
         error in the final call fails the run.
@@ -450,6 +456,8 @@ class BackgroundPacker:
             try:
                 self._pack_folder(packer, folder, everything=everything)
             except VideoFeaturesError as error:
+                # Raise only the first error. A concurrent change is not a failure, because the other run packs the
+                # folder when it ends.
                 if everything and failure is None and not isinstance(error, _ConcurrentChangeError):
                     failure = error
                 else:

@@ -101,7 +101,8 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
         cause = one_line_message(error)
         raise OutputError(f"{url}: cannot be written ({cause}); rerun the command to resume the upload") from error
     opening_line = DESCRIPTION_TEMPLATE.splitlines()[0]
-    if card.count(opening_line) > 1:
+    has_several_descriptions = card.count(opening_line) > 1
+    if has_several_descriptions:
         log.warning(
             "%s: README.md keeps a previous description that may have been edited; delete what is outdated", url
         )
@@ -109,6 +110,7 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
 
 
 def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]:
+    """Group the outputs by feature and settings, and collect each group's files, shapes and counts."""
     groups: dict[tuple[str, str], FeatureGroup] = {}
     former = set(index.former_outputs)
     counted: set[tuple[tuple[str, str], SavedVideo]] = set()  # (key of the group, video)
@@ -117,8 +119,9 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
         provenance = metadata.provenance
         key = provenance.feature, provenance.get_fingerprint()
         group = groups.setdefault(key, FeatureGroup(provenance))
+        # `files` is a dict that serves as an ordered set.
         group.files.update((Path(file).relative_to(folder).as_posix(), None) for file in output.files)
-        if output in former:
+        if output in former:  # saved under a video's former name: uploaded, but not counted
             continue
         video = index.get_video(output)
         if (key, video) in counted:  # the same output in another format or layout

@@ -49,6 +49,7 @@ def iter_arrow_tables(videos: Iterable[VideoArrays], *, as_tensors: bool = False
 
 
 def _video_to_table(video: VideoArrays, as_tensors: bool) -> pa.Table:
+    """Return a table with one row per time step. A video's only feature array gets the column name "values"."""
     count = len(video.start_seconds)
 
     def repeat(text: str) -> pa.Array:
@@ -89,15 +90,15 @@ def _array_to_column(array: npt.NDArray[Any], as_tensors: bool) -> pa.Array:
 
 
 def table_to_arrays(table: pa.Table, name: str) -> dict[str, npt.NDArray[Any]]:
-    """Convert one video's rows to the result of `ShardReader.read_video`. Raises ValueError for other videos' rows."""
+    """Convert the rows of the video `name` to {column: array}. Raises ValueError if there are other videos' rows."""
     names = set(table["video"].to_pylist())
     if names - {name}:
         raise ValueError(f"expected rows of {name}, found {names}")
     timing = {"start_seconds": table["start_seconds"].to_numpy(), "end_seconds": table["end_seconds"].to_numpy()}
     if len(table) and table["padded_frames"].null_count == 0:
         timing["padded_frames"] = table["padded_frames"].to_numpy()
-    fixed_columns = {"video", "feature", "model", "index", "fingerprint", "source", "padded_frames", *timing}
-    arrays = {key: _column_to_array(table[key]) for key in table.column_names if key not in fixed_columns}
+    non_feature_columns = {"video", "feature", "model", "index", "fingerprint", "source", "padded_frames", *timing}
+    arrays = {key: _column_to_array(table[key]) for key in table.column_names if key not in non_feature_columns}
     if TEXT_COLUMN in arrays and pa.types.is_string(table[TEXT_COLUMN].type):  # a model's output may have this name
         arrays[TEXTS_KEY] = arrays.pop(TEXT_COLUMN)
     return arrays | timing

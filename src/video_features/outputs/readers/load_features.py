@@ -114,11 +114,12 @@ def load_features(
 
 def _find_outputs(location: Location, video: str | None, feature: str | None) -> list[SavedOutput]:
     """Return the outputs that match the arguments of `load_features`. Avoids listing the folder if possible."""
-    if video is not None and is_output_file_in(location, video):
+    if video is not None and is_output_file_in(location, video):  # `video` names a feature file, and not a video
         location, video = parse_location(video), None
-    if not is_folder(location):
+    if not is_folder(location):  # a single output file
         return _select_outputs(split_location(location)[0], list_outputs_of_file(location), video, feature)
     if video is None:
+        # Several matches are an error, so list only as many as the error message needs.
         matching = (output for output in iter_outputs(location) if output.matches(feature))
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
     found = _find_by_output_name(location, video, feature)
@@ -131,12 +132,14 @@ def _find_by_output_name(folder: Location, video: str, feature: str | None) -> l
     """Look for a video's outputs under their likely file names. Return None if the caller must list all outputs."""
     for outputs in iter_named_outputs(folder, list_likely_output_names(video), feature):
         match = OutputIndex(folder, [output for output in outputs if output.matches(feature)]).match(video)
+        # The name is ambiguous if it also fits other files in an archive, as `a` fits `a.left.mp4` and `a.right.mp4`.
         if any(fits_other_members(folder, video, saved_video.path) for saved_video in match.videos):
             return None
         # Other outputs may fit better if the match is inexact, or if another file has taken the video's path.
         if not match.is_exact or any(saved_video.looks_changed for saved_video in match.videos):
             continue
         found = _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
+        # A namesake is another video whose path ends with the same name. Subfolders are checked here.
         if len(found) == 1 and match.namesake is None:
             _warn_about_nested_namesake(folder, video, found[0])
         return found
@@ -159,6 +162,7 @@ def _select_outputs(
     if video is None:
         return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
     match = index.match(video)
+    # In a foreign match, only the ends of the paths agree, as for a path from another machine.
     if match.is_foreign and len({saved_video.file_key for saved_video in match.videos}) == 1:
         index.match_paths([video])  # warns that the video was found in another folder
     videos = []

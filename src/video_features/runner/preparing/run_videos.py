@@ -50,6 +50,7 @@ class RunVideos:
     def __init__(
         self, request: Request, folders: list[Location], decider: UpdateDecider, run_log: RunLog | None
     ) -> None:
+        """List the run's videos and count this job's share (`shard`). A streamed list is read lazily instead."""
         self._request = request
         self._run = request.run
         self._decider = decider
@@ -65,7 +66,7 @@ class RunVideos:
         else:
             self.videos = videos = self._list_videos()
             self.shard = expand_listed(select_shard(videos, self._run), self._run.pattern)
-            if any(map(is_unlisted, self.shard)):
+            if any(map(is_unlisted, self.shard)):  # an archive whose videos are unknown until it is decompressed
                 self.has_unlisted_members = True
             else:
                 self.total = len(self.shard)
@@ -111,11 +112,12 @@ class RunVideos:
         return videos
 
     def _list_videos(self) -> list[Video]:
+        """Return the videos to process: all inputs or, with `retry_failed`, the failed videos. Updates `folders`."""
         videos = collect_request_videos(self._request, self.folders)
         # A folder of frames is itself one video, so remove it from the folders of videos.
         if self.folders:
-            paths = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
-            self.folders = [folder for folder in self.folders if str(folder) not in paths]
+            possible_frame_folders = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
+            self.folders = [folder for folder in self.folders if str(folder) not in possible_frame_folders]
         if get_label_files(self._decider.extractors):
             self._match_labels(videos)
         check_segment_tables(self._decider.extractors, videos)
@@ -134,9 +136,10 @@ class RunVideos:
 
 def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSettings) -> list[Video]:
     """Return the failed videos among the given videos and archives, or all failed videos if none are given."""
+    # `UnknownCells` marks that the run log does not store the extra columns of a video list.
     if not given:
         return collect_videos([replace(video, columns=UnknownCells()) for video in failed], run.pattern)
-    failed_keys = {video.recorded_key() for video in failed}
+    failed_keys = {video.recorded_key() for video in failed}  # (path, start, end, name)
     failed_archives = {video.recorded_key()[0] for video in failed if is_whole_archive(video)}
     files_with_failures = {get_holding_file(path) for path, *_ in failed_keys}
     retried = []
@@ -148,6 +151,7 @@ def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSet
         if key in failed_keys or file in failed_archives:
             retried.append(video)
         else:
+            # If this is an archive, retry only its failed members.
             members = expand_archive(video, run.pattern)
             retried += [member for member in members if member.recorded_key() in failed_keys]
     return retried
@@ -196,7 +200,10 @@ def iter_named_tasks(
     *,
     warns: bool = True,
 ) -> Iterator[Task | ArchiveTasks]:
-    """Yield a run's tasks, with names that no other video in the output folder has."""
+    """Yield a run's tasks, with names that no other video in the output folder has.
+
+    `known` holds the videos that already have outputs. Without it, the tasks keep their default names.
+    """
     if known is None:
         return iter_task_groups(videos, request.run, folders=folders)
     names = OutputNames(known, request.run, folders, videos, is_list=request.list_file is not None, warns=warns)

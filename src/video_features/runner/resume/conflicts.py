@@ -42,7 +42,10 @@ class SourceMatch(Enum):
 
 
 def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Content) -> SourceMatch:
-    """Compare a stored source with a video. Its `content` is read only if the path or the modification time differs."""
+    """Return how a video (`current`) relates to the video that an output was extracted from (`stored`).
+
+    The video's `content` is read only if the path or the modification time differs.
+    """
     path = redact_location(stored.path)  # legacy metadata may contain credentials
     has_same_size_and_time = is_unchanged(stored, current)
     if path == current.path:
@@ -56,9 +59,10 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
         has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
         is_respelled = fold_name(path) == fold_name(current.path)
         match = SourceMatch.MOVED if has_link or is_respelled else SourceMatch.SAME
+    # Without a stored SHA-256, only sampled bytes are compared, so `_is_original_of` must confirm the match.
     elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
-    elif StoredSpellings().is_same_path(path, current.path):
+    elif StoredSpellings().is_same_path(path, current.path):  # the same path, spelled differently
         match = SourceMatch.CHANGED
     else:
         return SourceMatch.OTHER_VIDEO
@@ -91,13 +95,13 @@ def describe_source_conflict(
 ) -> str | None:
     """Return an error message, unless the stored output belongs to this video."""
     if match is SourceMatch.OTHER_VIDEO:
-        rename = Hint("give its folder with {recursive}", recursive=True)
+        rename_hint = Hint("give its folder with {recursive}", recursive=True)
         if current.path.startswith("array sha256:"):  # in memory, and so in no folder
-            rename = Hint("give each video its own name, as in {}", 'extract({"upload-2": video}, …)')
+            rename_hint = Hint("give each video its own name, as in {}", 'extract({"upload-2": video}, …)')
         return Message(
             "the outputs of this name belong to another video, {}",
             redact_location(stored.path),
-            hints=[either(rename, *CONFLICT_HINTS)],
+            hints=[either(rename_hint, *CONFLICT_HINTS)],
         )
     if match is SourceMatch.OTHER_SEGMENT:
         return Message(
@@ -107,6 +111,7 @@ def describe_source_conflict(
             hints=[either("give each segment an id", OVERWRITE_HINT)],
         )
     if match is SourceMatch.CHANGED:
+        # Without a stored hash, a file with the same size and sampled bytes may only have a new timestamp.
         verb = "may have" if stored.sha256 is None and may_be_same_content(stored, content) else "has"
         return Message(
             "{} changed since it was extracted (then {}, now {})",
@@ -135,18 +140,20 @@ def describe_settings_conflict(
                 )
             ],
         )
-    if old == new:
+    if old == new:  # a user's model may give other results even with equal settings
         return _describe_other_behavior(stored.provenance, provenance)
-    parts = _describe_changed_parts(stored.provenance, provenance)
+    changed_model_parts = _describe_changed_parts(stored.provenance, provenance)
     if _are_same_except_for_code(old, new, provenance):
-        subject = Message("was extracted with other code or attributes ({})", parts or _describe_code(provenance))
-        objection = _find_objection(stored.provenance, provenance)
-        if objection:
-            return Message("{}, and {}", subject, objection, hints=[CONFLICT_HINTS])
+        subject = Message(
+            "was extracted with other code or attributes ({})", changed_model_parts or _describe_code(provenance)
+        )
+        evidence_of_change = _find_objection(stored.provenance, provenance)
+        if evidence_of_change:
+            return Message("{}, and {}", subject, evidence_of_change, hints=[CONFLICT_HINTS])
         return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
     changes = _describe_changed_settings(old, new)
-    if parts:
-        changes.append(parts)
+    if changed_model_parts:
+        changes.append(changed_model_parts)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
 
 
@@ -168,7 +175,11 @@ def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[
 def _align_settings(
     stored: Provenance, current: Provenance, *, overwrite: bool
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the stored and the current settings to compare. Digests of equivalent code versions are left out."""
+    """Return the stored and the current settings, without the differences that are not conflicts.
+
+    These are checkpoints that an older release did not record, and the digests of equivalent versions of a user's code.
+    """
+    # `unlinked` describes the code that actually ran, and not a version that it was declared equivalent to.
     old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)
     if old == new:
         return old, new

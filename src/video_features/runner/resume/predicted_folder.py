@@ -37,6 +37,7 @@ class PredictedFolder:
     """
 
     def __init__(self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str]) -> None:
+        """List the saved outputs, and set up the same `UpdateDecider` as a real run would, without writing anything."""
         self._run = run
         # Keyed by (output name, model label).
         self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)
@@ -49,10 +50,11 @@ class PredictedFolder:
                 self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
         self.has_outputs = bool(self._by_name)
         sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
-        known = KnownVideos(run, features, self.open_index()) if has_folder else None
+        known_videos = KnownVideos(run, features, self.open_index()) if has_folder else None
+        # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
-        self.decider = UpdateDecider(extractors, sink, run, known, provenance)
+        self.decider = UpdateDecider(extractors, sink, run, known_videos, provenance)
 
     def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
@@ -74,18 +76,18 @@ class PredictedFolder:
         self.decider.known.note_move(decision.updated_name, decision.origin)
 
     def _write(self, task: Task, extractor: Extractor, action: Action) -> None:
-        """Add the output that an action would write to the listing, and remove the outputs that it would replace."""
+        """Simulate an action for a dry run: add its output to the listing, and remove the outputs that it replaces."""
         format = find_format(self._run.on_extraction or DEFAULT_FORMAT)
         provenance = self.decider.provenance[extractor.name]
         outputs = self._by_name[task.name, provenance.model_label]
-        contents = _list_contents(format, extractor.extras)
+        contents = _list_contents(format, extractor.extras)  # the kinds of files: features, predictions, preview
         for replaced in [output for output in outputs if _is_replaced_by(output, format)]:
             outputs.remove(replaced)
-            if action.verb is Verb.UPDATE:
+            if action.verb is Verb.UPDATE:  # an update keeps the existing files
                 contents |= replaced.contents
         source = task.source_metadata(self._run.source_fps)
         former_paths = task.former_paths
-        if action.output is not None:
+        if action.output is not None:  # the action reuses or updates a saved output
             saved = SourceMetadata.from_json(action.output.features.record["source"])
             source = replace(source, segments=saved.segments, sha256=saved.sha256)
             if action.verb is Verb.UPDATE:

@@ -40,11 +40,12 @@ class TaskClaims:
     """
 
     def __init__(self, manager: ClaimManager | None, decider: UpdateDecider, outcome_log: OutcomeLog) -> None:
-        self.shares_folder = False
+        self.shares_folder = False  # becomes True once another process's claim (lock) is found
         self.busy_archives: list[ArchiveTasks] = []
-        self._manager = manager
+        self._manager = manager  # None if this run does not coordinate with other jobs
         self._decider = decider
         self._log = outcome_log
+        # How many videos may be claimed before the first video is done.
         self._limit: float = MAX_FIRST_CLAIMS * len(decider.run.device_names)
         self._held: dict[str, Claim] = {}  # by task name
         # The tasks that other processes have claimed, each with the paths of its claim files.
@@ -69,12 +70,12 @@ class TaskClaims:
 
     def claim(self, task: Task) -> bool:
         """Claim a task's outputs and return True. If another process has them, postpone the task and return False."""
-        if self._manager is None:
+        if self._manager is None:  # this run does not coordinate with other jobs
             return True
         if not self._has_checked_mount:
             self._has_checked_mount = True
             self._warn_on_bucket_mount()
-        sidecars = self._decider.list_sidecar_paths(task)
+        sidecars = self._decider.list_sidecar_paths(task)  # an output is locked by the path of its metadata file
         claim = self._manager.claim(sidecars)
         if claim is None:
             self.shares_folder = True
@@ -99,19 +100,19 @@ class TaskClaims:
         An archive without random access is claimed as a whole, so that only one job decompresses it.
         """
         for group in groups:
-            if self._manager is None or isinstance(group, Task):
+            if self._manager is None or isinstance(group, Task):  # claims are not in use, or this is a single video
                 yield from flatten_tasks([group])
                 continue
             # Claims are made on output names, so give the archive a placeholder name.
             name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
             placeholder_task = Task(Video(name), 0, name)
             self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(placeholder_task))
-            if self._archive_claim is None:
+            if self._archive_claim is None:  # another job has claimed the archive
                 self.shares_folder = True
                 self.busy_archives.append(group)
                 continue
             if self.shares_folder:
-                self._log.read()
+                self._log.read()  # load the outcomes that other jobs have logged in the meantime
             yield from group.tasks
             self._archive_claim.release()
 
@@ -125,6 +126,7 @@ class TaskClaims:
         Every job runs this check for every video, so it has to be cheap.
         """
         for task in tasks:
+            # Look for claims only after another job has been seen in the output folder (`shares_folder`).
             if self._manager is not None and self.shares_folder and not self.is_done_elsewhere(task):
                 sidecars = self._decider.list_sidecar_paths(task)
                 if task.error is None and self._manager.is_claimed(sidecars):
@@ -176,6 +178,7 @@ class TaskClaims:
     def _warn_on_bucket_mount(self) -> None:
         """Warn if the output folder is a mounted bucket, where caching hides one machine's claims from the others."""
         root = self._decider.sink.root
+        # With `shard`, each machine has its own videos, so hidden claims do no harm.
         if not isinstance(root, Path) or self._decider.run.shard:
             return
         mount_type = get_mount_type(root)

@@ -77,7 +77,10 @@ class BenchmarkArray:
         return [(feature, key or feature) for feature, _, key in parts]
 
     def shape(self, shapes: Mapping[str, Mapping[str, tuple[int, ...]]]) -> tuple[int, ...]:
-        """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit."""
+        """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit.
+
+        The array is the concatenation of the outputs named in `self.of`, along their last axis.
+        """
         for feature, key in self.outputs:
             if key not in shapes[feature]:
                 raise ValueError(f"{feature} has no output {key}, only {', '.join(shapes[feature])}")
@@ -85,21 +88,22 @@ class BenchmarkArray:
         parts = [(*part, 1) if len(part) == 1 else part for part in stored]  # scalars become a column
         if len({part[:-1] for part in parts}) > 1:
             raise ValueError(f"{' and '.join(self.of)} cannot be joined: their shapes are {', '.join(map(str, parts))}")
-        count, *middle, _ = parts[0]
+        num_rows, *middle_axes, _ = parts[0]
         width = sum(part[-1] for part in parts)
         if not self.time_axis:
-            if count != 1:
-                raise ValueError(f"time_axis: false needs exactly one time step, but {self.of[0]} has {count}")
-            return stored[0][1:] if len(stored) == 1 else (*middle, width)
-        if self.crops:
-            middle = [len(self.crops), *middle[1:]]
-        if self.vectors:
-            count *= math.prod(middle)
-            middle = []
-        if self.rows is not None and count < (1 if self.cycled else self.rows):
-            raise ValueError(f"{count} rows of {self.of[0]}, and the benchmark needs {self.rows}")
-        length = self.rows or count
-        return (*middle, width, length) if self.transposed else (length, *middle, width)
+            if num_rows != 1:
+                raise ValueError(f"time_axis: false needs exactly one time step, but {self.of[0]} has {num_rows}")
+            return stored[0][1:] if len(stored) == 1 else (*middle_axes, width)
+        if self.crops:  # the crop axis follows the time axis
+            middle_axes = [len(self.crops), *middle_axes[1:]]
+        if self.vectors:  # flatten to (rows, D)
+            num_rows *= math.prod(middle_axes)
+            middle_axes = []
+        # `rows` is a fixed length. With `cycled`, a short video is repeated to reach it, so one row is enough.
+        if self.rows is not None and num_rows < (1 if self.cycled else self.rows):
+            raise ValueError(f"{num_rows} rows of {self.of[0]}, and the benchmark needs {self.rows}")
+        length = self.rows or num_rows
+        return (*middle_axes, width, length) if self.transposed else (length, *middle_axes, width)
 
 
 @dataclass(frozen=True)
@@ -119,9 +123,10 @@ class BenchmarkFile:
     arrays: dict[str, BenchmarkArray]
 
     def __post_init__(self) -> None:
+        """Check the path template, and that the file's format can hold the arrays."""
         if not _has_valid_placeholders(self.path):
             raise SettingsError(f"path: expected no braces but {{video}} and {{crop}}, got {self.path}")
-        if self.is_shared:
+        if self.is_shared:  # one HDF5 file holds all videos
             self._check_shared_names()
         elif "{video}" not in self.path or not self.path.endswith(SUFFIXES):
             raise SettingsError(
@@ -129,8 +134,10 @@ class BenchmarkFile:
             )
         if PurePath(self.path).anchor or ".." in PurePath(self.path).parts:
             raise SettingsError(f"path: expected a path below the folder of the recipe, got {self.path}")
-        is_single = list(self.arrays) == [""]
-        if is_single != self.path.endswith(SINGLE_ARRAY_SUFFIXES) and not self.path.endswith(TORCH_SUFFIXES):
+        has_one_unnamed_array = list(self.arrays) == [""]
+        needs_one_unnamed_array = self.path.endswith(SINGLE_ARRAY_SUFFIXES)
+        # PyTorch files can hold either one unnamed array or named arrays.
+        if has_one_unnamed_array != needs_one_unnamed_array and not self.path.endswith(TORCH_SUFFIXES):
             raise SettingsError(
                 f"{self.path}: expected an `array` for .npy and .pkl, and named `arrays` for other formats"
             )
@@ -173,27 +180,28 @@ class BenchmarkFile:
 
     def check(self, outputs: Mapping[str, Mapping[str, int]]) -> None:
         """Raise SettingsError unless the file can be built from `outputs`, {feature: {key: number of crops}}."""
-        counts = set()
+        crop_counts = set()
         for array in self.arrays.values():
-            needed = 1
+            min_crops = 1
+            # `array.crops` selects crops by index. With `has_crops`, each crop gets its own file.
             if array.crops or self.has_crops:  # outputs have an axis for crops only if there are at least 2
-                needed = max(2, max(array.crops, default=0) + 1)
+                min_crops = max(2, max(array.crops, default=0) + 1)
             for feature, key in array.outputs:
                 crops = outputs[feature].get(key)
                 if crops is None:
                     available = ", ".join(outputs[feature])
                     raise SettingsError(f"needs {key} of {feature}, and these settings give only {available}")
-                if crops < needed:
+                if crops < min_crops:
                     raise SettingsError(
                         Message(
                             "needs at least {} crops of {}, and these settings give {crops}",
-                            needed,
+                            min_crops,
                             feature,
                             crops=crops,
                         )
                     )
-                counts.add(len(array.crops) or crops)
-        if self.has_crops and len(counts) > 1:
+                crop_counts.add(len(array.crops) or crops)
+        if self.has_crops and len(crop_counts) > 1:
             raise SettingsError("has {crop} in its path, and its arrays have different numbers of crops")
 
     @property

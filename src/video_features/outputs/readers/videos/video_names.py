@@ -120,17 +120,20 @@ class VideoNames:
         return [video for video in _look_up(self._by_former_path, paths) if file is None or _may_be_file(video, file)]
 
     def _match_path(self, name: str) -> Match:
-        """Match a name that has no time range. If it is the path of an existing file, the content must match too."""
+        """Find the saved videos that a name or a path refers to. The name must not include a time range.
+
+        A stored path matches directly. Otherwise, if the name is an existing file, the content must match too.
+        """
         paths = _list_absolute_forms(name)
         if videos := _look_up(self._by_path, paths):
             return Match(_without_stale_videos(videos), is_exact=True)
-        file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
-        if file is None:
+        fingerprint = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+        if fingerprint is None:  # not a readable file
             return self._match_by_name_only(name, paths)
-        if videos := self._find_links(file):
+        if videos := self._find_links(fingerprint):  # the same file, reached through a symlink
             return Match(videos)
         for match in self._iter_matches(name, paths, is_file=True):
-            videos = [video for video in match.videos if _may_be_file(video, file)]
+            videos = [video for video in match.videos if _may_be_file(video, fingerprint)]
             if videos:
                 return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
         return Match([])
@@ -139,13 +142,14 @@ class VideoNames:
         """Return the best match for a name that is not the path of a readable file, so no content can be compared."""
         for match in self._iter_matches(name, paths, is_file=False):
             videos = list(match.videos)
-            if match.is_foreign:
+            if match.is_foreign:  # only the ends of the paths agree, as for a path from another machine
                 if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
                     break
                 videos = [video for video in videos if not self._is_ruled_out(video, name)]
             if not videos:
                 continue
             if match.is_exact:
+                # In a WebDataset sample, the name `KEY` means `KEY.mp4` rather than `KEY.left.mp4`.
                 videos = self._find_owner_of_key(name, videos[0]) or videos
                 return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
             return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
@@ -189,7 +193,11 @@ class VideoNames:
         return [video for video in links if video.path == first]
 
     def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
-        """Yield the result of each rule for matching a name, from the strictest to the loosest. Most are empty."""
+        """Yield the result of each rule for matching a name, from the strictest to the loosest. Most are empty.
+
+        `paths` are the absolute forms of `name`, and `is_file` says that `name` is an existing file. A video's output
+        name is the name under which its features are saved. Former names and paths date from before a rename.
+        """
         displayed = _normalize(display_location(name))
         yield Match(self._by_output_name.get(displayed, []), is_exact=True)
         yield Match(self._by_former_output_name.get(displayed, []), is_exact=True)
@@ -199,12 +207,15 @@ class VideoNames:
             return
 
         # An output name plus a suffix is an exact match only if that is the video's own suffix.
-        named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
-        yield Match([video for video in named if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True)
+        named_like_stem = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
+        yield Match(
+            [video for video in named_like_stem if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True
+        )
         yield from self._match_ending(parts)
-        namesake = self._find_namesake(posixpath.splitext(name)[0], named) if named else None
-        yield Match(named, namesake=namesake)
-        yield Match(self._match_key(parts))
+        # A namesake is another video whose path also ends with the name.
+        namesake = self._find_namesake(posixpath.splitext(name)[0], named_like_stem) if named_like_stem else None
+        yield Match(named_like_stem, namesake=namesake)
+        yield Match(self._match_key(parts))  # the key of a WebDataset sample
 
         # Outputs without metadata have no path, so only the stem can be compared.
         file_name = unquote(parts[-1]) if is_http_url(name) else parts[-1]
@@ -230,18 +241,19 @@ class VideoNames:
         return not any(match.videos for match in self._match_ending(parts[-2:]))
 
     def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
-        """Return whether the path `name` points to another folder of the same dataset than the video's folder.
+        """Return whether the path `name` lies in the video's dataset, but in a different folder than the video.
 
         That is either another split, such as `train` instead of `val`, or a nearby folder with extracted videos.
         """
         parts = _split_name(name)
         for video_parts in map(_split_name, list_unpacked_paths(video.path)):
             name_splits = _list_splits(parts)
-            video_splits = _list_splits(video_parts[-len(parts) - 1 :])
+            video_splits = _list_splits(video_parts[-len(parts) - 1 :])  # only the end of the video's path
             if name_splits and video_splits and name_splits.isdisjoint(video_splits):
                 return True
-            index = _find_differing_folder(parts, video_parts)
+            index = _find_differing_folder(parts, video_parts)  # the last folder that differs, as a negative index
             if index is not None and parts[index] not in video_parts:
+                # For the video `data/day1/a.mp4` and the name `day2/a.mp4`, try `data/day2` and `data/day1/day2`.
                 beside = (*video_parts[:index], parts[index])
                 below = (*video_parts[: index + 1], parts[index])
                 if beside in self._folders or below in self._folders:
@@ -370,12 +382,13 @@ def _has_better_file(video: SavedVideo, name: str) -> bool:
     """
     parts = _split_name(name)
     video_parts = _split_name(video.path)
-    index = _find_differing_folder(parts, video_parts)
+    index = _find_differing_folder(parts, video_parts)  # the last folder that differs, as a negative index
     parents = PurePath(video.path).parents
     if index is None or is_remote(video.path) or len(parents) < -index:
         return False
-    file = get_fingerprint(str(parents[-index - 1].joinpath(*parts[index:])))
-    return file is not None and not _may_be_file(video, file)
+    base_folder = parents[-index - 1]  # `/data` in the example
+    fingerprint = get_fingerprint(str(base_folder.joinpath(*parts[index:])))
+    return fingerprint is not None and not _may_be_file(video, fingerprint)
 
 
 def list_likely_output_names(name: str) -> list[str]:

@@ -114,8 +114,8 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         return max(1, min(MAX_BUNDLE_SIZE, int(BUNDLE_SECONDS / self._seconds_per_task)))
 
     def _assign(self) -> None:
-        """Assign bundles to free workers, and scale up if tasks remain."""
-        usable = self._list_usable_workers() if self._retries else []
+        """Send a bundle (a list of tasks) to each free worker, and request more workers if tasks remain."""
+        usable = self._list_usable_workers() if self._retries else []  # needed only to place retried tasks
         for worker in reversed(self._free.copy()):  # most recently used first, so that surplus workers can time out
             if not self._retries and not self._waiting:
                 break
@@ -162,7 +162,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
 
     def _scale_up(self) -> None:
         """Request as many workers as fit on the cluster, at least one. Ray starts each when resources are free."""
-        if self._actor_class is None:
+        if self._actor_class is None:  # the first call: connect, and define the actor
             self._has_connected = connect_to_cluster(self._ray, self._config.run.address)
             self._observer.ready("ray", "Ray cluster")
             cpus, gpus = get_worker_resources(self._config.run, self._nodes())
@@ -184,6 +184,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
                     self._gpus,
                 )
             )
+        # Workers that failed permanently are not replaced.
         wanted = max(1, (self._config.run.workers or slots) - self._num_given_up)
         for _ in range(wanted - len(self._workers)):
             worker = WorkerHandle(self._actor_class.remote(self._config, self._cpus, str(Path.cwd()), is_verbose()))
@@ -249,10 +250,11 @@ class RayExecutor(WorkerPool[WorkerHandle]):
                 host = worker.name or getattr(reply, "ip", None)  # missing if Ray has wrapped one of our exceptions
                 where = f" (on {host})" if host else ""
                 self._remove(worker, Message("{}{}", _describe_error(error), where))
-            case _ if result.is_bundle:
+            case _ if result.is_bundle:  # the worker died while it was extracting videos
                 self._handle_exit(worker, _describe_error(error))
             case _:
                 reason = f"it died while starting ({_describe_error(error)})"
+                # Request a replacement only if some worker has shown that starting can succeed.
                 self._remove(worker, reason, is_permanent=not self._has_any_started)
 
     def _handle_bundle(self, worker: WorkerHandle, done: BundleDone) -> None:
