@@ -27,6 +27,7 @@ def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | Non
         written: The user's keywords, config keys or options, such as `fps`, `clip.model_name` or `--save-to`.
         former_names: {former name: current name}, for the renamed arguments of one function or command.
     """
+    # `clip.model_name` becomes `model_name`, and `--save-to` becomes `save_to`.
     names = {word.rpartition(".")[2].lstrip("-").replace("-", "_") for word in written}
     spellings = {}
     for setting, alias in ALL_ALIASES.items():
@@ -37,5 +38,6 @@ def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | Non
     for former, current in (former_names or {}).items():
         if former in names:
             spellings[current] = former
+            # If the current name is itself an alias, the setting behind it gets the same spelling.
             spellings |= {setting: former for setting, alias in ALIASES.items() if alias == current}
     return spellings

@@ -99,6 +99,8 @@ class SourceCutter:
                     return "transparency"
                 return "aspect ratio" if has_container_aspect(video) else None
             audio = self._find_audio(source)
+            # Today's choice of codec shows what the audio needs. Float PCM avoids clipping. In a video, a codec other
+            # than AAC is chosen to keep all channels.
             codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
             if codec == "pcm_f32le":
                 return "audio levels above full scale"
@@ -106,8 +108,8 @@ class SourceCutter:
                 return None
             if codec != "aac":
                 return "audio channels"
-            first = next(iter_samples(source, video), None)
-            return "field order" if first is not None and is_interlaced(first) else None
+            first_frame = next(iter_samples(source, video), None)
+            return "field order" if first_frame is not None and is_interlaced(first_frame) else None
 
     def _warn_if_shortened(self, source: MediaSource, task: ClipTask, clip: WrittenClip) -> None:
         end = task.segment.end
@@ -141,7 +143,7 @@ class SourceCutter:
         """Cut all tasks by transcoding or copying, or as audio files if the source has no video."""
         try:
             video = self._select_video(source)
-        except NotApplicableError as error:
+        except NotApplicableError as error:  # the source has no video
             if self._settings.needs_video or not self._settings.audio:
                 raise MediaError(
                     error, hints=[Hint("to cut audio, remove {fps}, {size}, {frames} and {audio}", audio=False)]

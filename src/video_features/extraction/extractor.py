@@ -259,6 +259,7 @@ class Extractor:
 
         If MPS was chosen by default, and the models fail there or give other results, this warns and uses the CPU.
         """
+        # Only a provisional device (MPS chosen by default) is checked, and only if there is a model to run.
         if not device.is_provisional or not self.all_streams():
             return self._load_models(device)
         self.placement(device)  # raises for invalid settings, before the slow comparison with the CPU
@@ -283,7 +284,7 @@ class Extractor:
 
     def _load_models(self, device: Device) -> Extractor:
         """Load the model of each stream onto the device, start warming the models up, and record their placement."""
-        placement = self.placement(device)
+        placement = self.placement(device)  # the device, the runtime and the precision
         if is_fast(self.settings):
             log.info(Message("{}: {}", self.name, self.fast_choices.describe(device)))
         if device.type != "cpu":
@@ -291,8 +292,9 @@ class Extractor:
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
             host = self.vf_get_host(stream)
-            host.stream = stream  # the host may still refer to an earlier copy of this stream
-            if self.audio is not None and stream.over is None:
+            # The host holds the stream's model. It may still refer to an earlier copy of the stream.
+            host.stream = stream
+            if self.audio is not None and stream.over is None:  # the input is audio, not another stream's output
                 host.audio_seconds = self.audio.size / self.audio.rate
             host.load(placement, model_cache_key(self.settings))
         for stream in self.all_streams():
@@ -371,6 +373,7 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
+        # With `reads_once`, a generator is streamed. Otherwise, its frames are collected first, to know their number.
         reads_once = self.vf_find_need_for_length() is None and not is_set(self.settings, "every")
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
@@ -402,10 +405,13 @@ class Extractor:
         self.ensure_loaded()
         converted = as_source(convert_pipe(source))
         is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
-        need = self.vf_find_need_for_length()
-        if is_live and need is not None:
+        setting_needing_length = self.vf_find_need_for_length()
+        if is_live and setting_needing_length is not None:
             raise SettingsError(
-                Message("{} needs the whole length of the video, but a generator or a pipe may be endless", need),
+                Message(
+                    "{} needs the whole length of the video, but a generator or a pipe may be endless",
+                    setting_needing_length,
+                ),
                 hints=["if the source is finite, use extractor.extract"],
             )
         video, opened = open_single_video(
@@ -482,11 +488,14 @@ class Extractor:
     ) -> Segmentation | None:
         """Return the segments to process independently, or None if `segments` is unset.
 
+        `shots` is the video's finished shots or transcript, or a `ShotFollower` if shots are detected during the same
+        decoding pass. Without `shots`, the segments come from the user's segment table.
+
         Raises MediaError if no segment lies in the source's time range. A video without speech may have no sentences.
         """
         if source.segment is not None:
             self.__warn_if_beyond_end(source, [source.segment])
-        _, reduction = get_segmentation_settings(self.settings)
+        _, reduction = get_segmentation_settings(self.settings)  # how each segment is pooled, if at all
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
         if isinstance(shots, ShotFollower):
@@ -531,20 +540,26 @@ class Extractor:
         """
         weights = (get_weights or Extractor.describe_weights)(self)
         settings = self.__describe_settings(get_weights)
+        # With `fast`, also record the default values that it has replaced.
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
+        # Only a user's model has a signature, which identifies the model by its results on test inputs.
         slots = {stream.key: stream.vf_model_slot for stream in self.streams}
         signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
         provenance = Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+        # For a user's model, `vf_tracked` adds the version of its code and its checkpoints.
         return provenance if self.vf_tracked is None else self.vf_tracked.add_to(provenance)
 
     def __describe_settings(
         self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None
     ) -> dict[str, Any]:
-        """Return the settings for the metadata, with the actual precision and the settings of the segmenter."""
+        """Return the settings for the metadata, with the actual precision and the settings of the segmenter.
+
+        The segmenter is the extractor of shots or speech that splits a video into segments for this extractor.
+        """
         settings = get_recorded_settings(self.settings)
         for name in list_unused_settings(self.settings):
             settings.pop(name, None)
-        placement = self._models.placement
+        placement = self._models.placement  # None until the models are loaded
         if placement is not None and "precision" in settings:
             settings["precision"] = placement.precision
         for stream in self.streams:
@@ -670,6 +685,9 @@ def run_extractors(
 ) -> list[Features | Exception]:
     """Run extractors and their segmenters in memory, and return each extractor's features or error.
 
+    A segmenter is the extractor of shots or speech that splits the source into segments for other extractors. `cells`
+    is the video's row of the input table, by column.
+
     As in a run, all extractors that are segmented by shots use the same shots, and likewise for sentences.
     Raises MediaError if the source is unreadable or lacks a track, and raises the error of a segmenter that fails.
     """
@@ -687,9 +705,11 @@ def run_extractors(
         # The segmenter itself is not segmented: it runs on the whole source, in the first pass.
         if extractor.segmenter is not None:
             segmenters[extractor.segmenter.feature] = copy_with(extractor.segmenter, {"segmenter": None})
+    # The planner calls `create_pipeline` now for the extractors of the first decoding pass, and later for the rest.
     planner = PassPlanner(source, [*segmenters.values(), *extractors], create_pipeline)
     for extractor in extractors:
-        if id(extractor) not in pipelines:
+        runs_in_later_pass = id(extractor) not in pipelines
+        if runs_in_later_pass:
             extractor.track(source)  # report a missing track before the segmenter's long pass
     planner.read_first_pass()
     for group in planner.iter_segmented_groups():

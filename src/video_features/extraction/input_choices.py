@@ -38,6 +38,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
 
     Raises SettingsError if the model's preprocessing cannot be changed in this way.
     """
+    # A stream with `over` reads no pixels: it takes another stream's output, as I3D takes optical flow.
     transforms = [stream.preprocess for stream in flatten_streams(streams) if stream.over is None]
     mean, std = get_shared(settings, "mean"), get_shared(settings, "std")
     interpolation = get_shared(settings, "interpolation")

@@ -97,22 +97,24 @@ def classify_file(name: str, open_file: Callable[[], IO[bytes]] | None = None) -
 
 
 def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
+    """Classify a file by its content, for a suffix that is unknown or ambiguous."""
     if suffix in ANIMATION_SUFFIXES:
         if _is_animated(file):
             return "video"
         return "image" if suffix in IMAGE_SUFFIXES else "other"
     head = file.read(SIGNATURE_BYTES)
-    if suffix in SHARED_SUFFIXES:
+    if suffix in SHARED_SUFFIXES:  # used for both video and text, such as `.ts`
         # An empty `.ts` file is more likely TypeScript than a transport stream.
         is_text = TEXT.fullmatch(head) is not None or (not head and name.endswith(".ts"))
         # A Git LFS pointer is text, but counts as a video so that the user gets an error about the missing content.
         if is_text and not describe_pointer(head):
             return "text"
-        if suffix != MODULE_SUFFIX:
+        if suffix != MODULE_SUFFIX:  # a binary `.mod` file may also be music or Fortran, so check its signature
             return "video"
     if VIDEO_SIGNATURE.match(head):
         return "video"
     # A ZIP file with another suffix, such as .docx or .pth, is a document or a checkpoint.
+    # So only a file without a suffix, or the first part of a split archive (`videos.001`), counts as an archive.
     may_be_archive = not suffix or FIRST_PART_END.search(name) is not None
     return "archive" if may_be_archive and find_archive_format(head) else "other"
 

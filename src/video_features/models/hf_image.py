@@ -134,12 +134,14 @@ class HfImage(TransformersModel, FrameModel):
         load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
         size = get_input_size(self.transform, info["size"])
+        # The selection says which layers to read and how to pool their tokens. Unless patch tokens are read, use the
+        # model's standard output, which for an image-text model is its projected embedding.
         selection = settings.selection
         if not settings.reads_patches:
             selection = OutputSelection(pool="embedding" if self.has_text_encoder else None)
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
-        layouts = [output.layout for output in self._outputs]
+        layouts = [output.layout for output in self._outputs]  # where each output has its patches and class tokens
         # A model whose config has no patch size defaults to the mean, even if it has a class token. Do not change this
         # rule: outputs do not record which default was used, so a resumed run would mix two kinds of embedding.
         default_pool = "cls" if layouts[0].class_indices and info["has_patch_size"] else "mean"
@@ -176,6 +178,7 @@ def _explain_unsupported(name: str, class_name: str, library_message: str = "") 
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
+    """Return the facts that `configure` needs from a checkpoint's config and image processor."""
     from ._transformers.modeling_transformers import get_model_class
 
     config = checkpoint.load_config()
@@ -186,6 +189,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     return {
         "type": config.model_type,
         "class_name": class_name,
+        # Image-text models such as CLIP have this method.
         "has_text_encoder": hasattr(get_model_class(config), "get_image_features"),
         "has_patch_size": isinstance(getattr(vision, "patch_size", None), int),
         "labels": get_class_labels(config, "ImageClassification"),

@@ -52,10 +52,10 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
     key = dict(zip(KEY_FIELDS, video.recorded_key(), strict=True))
     if video.is_in_memory:
         key["path"] = None  # a later run cannot locate an in-memory array
-    host, _, process = outcome.worker.rpartition(":")
+    host, _, process = outcome.worker.rpartition(":")  # "host:pid"; without a worker, this process is logged
     reason = to_message(outcome.reason)
     entry = {"time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"), **outcome.as_json()}
-    if not reason.is_plain:
+    if not reason.is_plain:  # keep its hints and setting names, so that each interface can spell them
         entry["reason_parts"] = reason.as_json()
     entry["model_name"] = model
     entry.update(key)
@@ -131,9 +131,11 @@ class RunLog:
         """Record a run. With `replaces`, remove the run that this object registered before."""
         content = run.as_json()
         name = f"{RUNS_FOLDER}/{short_hash(json.dumps(content), 16)}.json"
+        # A run that streams its video list writes the number of videos to an end file when it finishes.
         if run.videos is None:
             self._end_file = _get_end_file(name)
             self._storage.write(self._end_file, b"")  # the list may have grown since the last run
+        # `unregister_run` may remove the file only if this call creates it.
         self._new_run_file = None if self._exists_locally(name) else name
         content["started_at"] = datetime.now(timezone.utc).isoformat()  # copying a folder changes the files' times
         self._storage.write(name, json.dumps(content).encode())
@@ -192,6 +194,8 @@ class RunLog:
             try:
                 text = self._storage.read(name)
                 run = RunMetadata.parse(text, self._storage.root, stats[name].modified, create_video)
+                # A run that streams its video list has an end file. The file is empty until the run finishes, and then
+                # holds the number of videos.
                 if run is None or _get_end_file(name) not in files:
                     return run
                 count = self._storage.read(_get_end_file(name))
@@ -207,6 +211,7 @@ class RunLog:
         if not runs:
             folder = display_location(self._storage.location(RUNS_FOLDER))
             raise OutputError(f"{folder}: the metadata of the runs cannot be read; run `extract` again to rewrite it")
+        # Apply the folder's log of which versions of a user's code count as the same model.
         versions = CodeVersions(self._storage)
         return [replace(run, features=list(map(versions.apply, run.features))) for run in runs]
 
@@ -248,7 +253,7 @@ class RunLog:
 
     def read(self) -> None:
         """Read the entries that were appended since the last call, skipping damaged lines."""
-        is_new = self.has_read
+        is_new = self.has_read  # entries that appear after the first call count as new
         self.has_read = True
         if is_new and not self._is_local:  # in object storage, processes do not wait for each other's outcomes
             return
@@ -261,7 +266,7 @@ class RunLog:
             try:
                 line = json.loads(text)
                 outcome = _parse_outcome(line, is_new)
-                if not outcome.location:
+                if not outcome.location:  # a finished video, whose location is not kept
                     outcome = finished.setdefault(outcome, outcome)
                 key = _parse_video_key(_get_key_fields(line))
                 self._latest[line["feature"], line["model_name"]][key] = outcome
@@ -391,8 +396,8 @@ class RunMetadata:
             values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
             settings = parse_settings(RunSettings, values, owner="the run")
             check_format(settings.on_extraction)
-            keys = data["videos"]
-            videos = None if keys is None else [create_video(*_parse_video_key(key)) for key in keys]
+            video_keys = data["videos"]  # None if the run streamed its video list
+            videos = None if video_keys is None else [create_video(*_parse_video_key(key)) for key in video_keys]
             folders = [parse_location(folder) for folder in data.get("folders", ())]
             names = list(map(str, data.get("extractor_names", ())))
             features = list(map(Provenance.from_json, data["made_by"]))

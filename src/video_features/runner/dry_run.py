@@ -204,26 +204,28 @@ class DryRun:
                 plan = Plan(task.location, reasons=reasons)
             else:
                 plan = self._plan_task(task)
+            # `reasons` says why each failing extractor fails. Its action becomes `CONFLICT`, whose value is "fail".
             reasons = {**plan.reasons, **self._weights_errors}
             actions = {**plan.actions, **dict.fromkeys(reasons, Verb.CONFLICT.value)}
             plan = replace(plan, reasons=reasons, actions=actions, explanations={**plan.explanations, **reasons})
+            # For Python callers, convert the messages in these fields to plain strings, in place.
             make_plain(plan, "reasons", "not_applicable", "explanations")
             yield plan
 
     def _plan_task(self, task: Task) -> Plan:
         """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
-        self._mixed_settings.add(decision)
+        self._mixed_settings.add(decision)  # for the notice about outputs with different settings
         plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
         known_outcomes = self._folder.decider.to_outcomes(decision)
-        reasons, names_to_write, changes = {}, [], []
+        failure_reasons, names_to_write, changes = {}, [], []
         for name, action in decision.actions.items():
             if action.verb is Verb.EXTRACT and name not in plan.shapes:  # it fails, or does not apply
                 if name in plan.reasons:
-                    reasons[name] = plan.reasons[name]
+                    failure_reasons[name] = plan.reasons[name]
                 continue
             if action.verb is Verb.CONFLICT:
-                reasons[name] = known_outcomes[name].reason
+                failure_reasons[name] = known_outcomes[name].reason
             elif action.writes:
                 names_to_write.append(name)
             changes.append(decision.get_change(name))
@@ -231,8 +233,8 @@ class DryRun:
         self._folder.apply(decision, names_to_write)
         return replace(
             plan,
-            reasons=reasons,
-            change=next(filter(None, changes), ""),
+            reasons=failure_reasons,
+            change=next(filter(None, changes), ""),  # the first change to the video that any output shows
             actions={name: action.label for name, action in decision.actions.items()},
             explanations={name: action.reason for name, action in decision.actions.items()},
         )
@@ -266,7 +268,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
             extractors.append(extractor)
         except WeightsError as error:
             weights_errors[name] = to_message(error)
-            if len(weights_errors) == len(features):
+            if len(weights_errors) == len(features):  # no extractor is left to plan
                 raise
     if any(extractor.feature == SHOTS for extractor in extractors):
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")

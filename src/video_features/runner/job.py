@@ -46,7 +46,7 @@ class Job:
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
         try:
-            with _ignoring_model_state(request):
+            with _ignoring_model_state(request):  # test passes must not change the digest of a user's model
                 self.prepared: PreparedRun = prepare_run(request, checks_paths=checks_paths)
         except BaseException:
             stop_probe_process()  # it may hold a GPU
@@ -64,7 +64,7 @@ class Job:
         An error before the first outcome, such as weights that no worker can load, leaves no new folders behind.
         """
         try:
-            with _ignoring_model_state(self.prepared.request):
+            with _ignoring_model_state(self.prepared.request):  # the run must not change a user model's digest
                 yield from self._run(observer or Observer())
         except Exception:
             if self.prepared.run_log is not None and not self._has_outcomes:
@@ -89,6 +89,7 @@ class Job:
     def _run(self, observer: Observer) -> Iterator[Outcome]:
         """Register the run, schedule its videos, and finish it."""
         prepared, run = self.prepared, self.prepared.run
+        # For a read-only folder, the error is returned. The scheduler raises it only if a video needs new outputs.
         write_error = None if run.retry_failed else register_run(prepared)
         is_writable = write_error is None
         storage = prepared.decider.sink.storage

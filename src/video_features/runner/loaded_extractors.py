@@ -56,17 +56,19 @@ class LoadedExtractor:
             parsed = coerce(Setting(setting), value, get_type_hints(cls)[setting])
             if setting == "segments" and _is_same_file(parsed, getattr(self.settings, setting)):
                 continue  # `load` has made the path absolute
+            # Accept both the value that was passed to `load` and the value to which the extractor resolved it.
             if parsed not in (getattr(self.settings, setting), getattr(self.extractor.settings, setting)):
-                others = [Hint("give {}", Setting(f"{other}.{setting}", parsed)) for other in unloaded[:1]]
-                raise _conflict_error(name, Setting(setting, parsed), *others)
+                hints = [Hint("give {}", Setting(f"{other}.{setting}", parsed)) for other in unloaded[:1]]
+                raise _conflict_error(name, Setting(setting, parsed), *hints)
 
     def lend_models(self, built: Extractor) -> None:
         """Share the loaded models with `built`, the extractor that the run has created from the same settings.
 
         Raises SettingsError if the two extractors would compute different features.
         """
+        # The fingerprint is a hash of the settings, checkpoints and segment table. It is None in legacy pickles.
         if self.arguments.fingerprint not in (None, built.provenance().get_fingerprint()):
-            if built.segmenter is None:
+            if built.segmenter is None:  # no shot detector or speech model can be the cause
                 raise SettingsError(
                     f"the checkpoint or the segment table of {built.name} has changed since it was loaded",
                     hints=["load it again"],
@@ -142,6 +144,7 @@ def add_run_settings(
         if settings.get(setting) not in (None, value):
             raise _conflict_error(first_name, Setting(setting, settings[setting]))
         settings[setting] = value
+    # The run inherits a recipe only if all of its features were loaded with that recipe.
     recipes = {entry.arguments.recipe for entry in loaded.values()}
     if len(recipes) == 1 and not has_other_features:
         settings.setdefault("recipe", recipes.pop())

@@ -115,11 +115,11 @@ class ProgressObserver(Observer):
             self._bar.close()
 
     def _update(self) -> None:
-        """Recompute the position, and redraw the bar or print a line if the update interval has passed."""
+        """Recompute the progress in videos and seconds. Once per update interval, redraw the bar or print a line."""
         videos = self._videos.values()
-        fractions = sum(min(video.seconds / video.duration, 1.0) for video in videos if video.duration)
+        partial_videos = sum(min(video.seconds / video.duration, 1.0) for video in videos if video.duration)
         # A worker reports only one of its videos at a time; `max` keeps the bar from moving backward.
-        self._position = max(self._position, self._num_ended + fractions)
+        self._position = max(self._position, self._num_ended + partial_videos)
         self._video_seconds = max(self._video_seconds, self._ended_seconds + sum(video.seconds for video in videos))
         now = time.monotonic()
         if now < self._next_update:
@@ -130,13 +130,14 @@ class ProgressObserver(Observer):
         fraction = None
         if self._total:  # stay at 99% until the last video's outputs are written
             fraction = 1.0 if self._num_ended >= self._total else min(0.99, self._position / self._total)
-        if self._bar_class:
+        if self._bar_class:  # a terminal or a notebook
             self._draw_bar(self._bar_class, label, fraction, now)
         else:
             percentage = "" if fraction is None else f"{fraction:.0%}, "
             print(f"{label}: {percentage}{self._format_text(now)}", file=sys.stderr, flush=True)
 
     def _draw_bar(self, bar_class: type[Any], label: str, fraction: float | None, now: float) -> None:
+        """Draw the progress bar, creating it on first use. `fraction` is None if the number of videos is unknown."""
         if self._bar is None:
             total = None if fraction is None else 1.0
             self._bar = bar_class(total=total, leave=False, dynamic_ncols=True, bar_format="{desc}")
@@ -178,22 +179,24 @@ class ProgressObserver(Observer):
         timing = self._format_timing(now, is_short=max_columns is not None)
         count = self._num_ended if self._total is None else f"{self._num_ended}/{self._total}"
         text = f"[{timing}]" if self._total == 1 else f"{count} videos [{timing}]"
-        video = next(reversed(self._videos.values()), None)
-        name = "" if video is None else escape_unprintable(PurePath(video.location).name)
-        if video is None or not name:
+        latest_video = next(reversed(self._videos.values()), None)
+        name = "" if latest_video is None else escape_unprintable(PurePath(latest_video.location).name)
+        if latest_video is None or not name:
             return text
         if max_columns is not None:
-            return f"{text} {shorten_middle(name, max(max_columns - len(text) - 1, MIN_NAME_CHARS))}"
-        duration = "" if video.duration is None else f" of {video.duration:.1f}"
+            name_columns = max(max_columns - len(text) - 1, MIN_NAME_CHARS)
+            return f"{text} {shorten_middle(name, name_columns)}"
+        duration = "" if latest_video.duration is None else f" of {latest_video.duration:.1f}"
         others = f" and {len(self._videos) - 1} more" if len(self._videos) > 1 else ""
-        return f"{text} {shorten_middle(name, MAX_NAME_CHARS)}: {video.seconds:.1f}{duration} s{others}"
+        return f"{text} {shorten_middle(name, MAX_NAME_CHARS)}: {latest_video.seconds:.1f}{duration} s{others}"
 
 
 def _choose_bar_class() -> type[Any] | None:
     """Return the tqdm class for a notebook or a terminal, or None if stderr is neither."""
     get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
     shell = get_ipython() if get_ipython else None
-    if "IPKernelApp" in getattr(shell, "config", ()):
+    is_notebook = "IPKernelApp" in getattr(shell, "config", ())
+    if is_notebook:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", TqdmWarning)  # without ipywidgets, it falls back to a text bar
             from tqdm.auto import tqdm as notebook_tqdm

@@ -77,10 +77,11 @@ class Scheduler:
         self._decider = decider
         self._executor = executor
         self._observer = observer
-        self._write_error = write_error
+        self._write_error = write_error  # set if the output folder is read-only
         self._on_decision = on_decision
         self._updater = OutputUpdater(decider)
         self._log = OutcomeLog(decider, run_log, is_read_only=write_error is not None)
+        # Claims are locks on output names, which keep jobs that share a folder from extracting the same video.
         self._claims = TaskClaims(claims, decider, self._log)
         self._copies = WaitingCopies()
         self._order = OutcomeOrder(keeps_order=executor.keeps_order)
@@ -118,7 +119,8 @@ class Scheduler:
             while True:
                 if has_more:
                     has_more = yield from self._start_new_tasks(remaining)
-                # No new task can start if the list has ended, or if too many copies wait for their originals.
+                # No new task can start if the list has ended, or if too many duplicate videos are waiting to reuse
+                # the outputs of a video in progress.
                 can_only_wait = not has_more or self._copies.num_waiting >= MAX_DEFERRED
                 yield from self._start_waiting_tasks(may_poll=can_only_wait)
                 if self._can_start_task(has_more=has_more):
@@ -127,7 +129,7 @@ class Scheduler:
                 if self._executor.is_idle() and can_only_wait:
                     if not is_waiting and not has_more:
                         return
-                    self._wait_for_others()
+                    self._wait_for_others()  # the waiting tasks depend on other processes
                 yield from self._collect(POLL_SECONDS if is_waiting else None)
                 # Return to the archives that were passed over because another process was reading them.
                 if not has_more and self._claims.busy_archives:
@@ -202,12 +204,14 @@ class Scheduler:
         Returns the decision and, if nothing has to be written, the task's outcomes by extractor name.
         """
         sink = self._decider.sink
+        # Outputs that another job has just written need no check for damage.
         if isinstance(sink, FileSink) and task.error is None and self._claims.is_done_elsewhere(task):
             for provenance in self._decider.provenance.values():
                 sink.note_fresh(task.name, provenance)
         decision = self._decider.look_up(task)
         if decision.writes:
             return decision, {}
+        # `audit` adds a warning to the outcome of a legacy output that has a known defect.
         return decision, self._log.audit(task, self._decider.to_outcomes(decision))
 
     def _look_up_first(self, task: Task) -> _LookedUp:
@@ -237,13 +241,15 @@ class Scheduler:
         if task.name in self._running_names:  # names in a streamed list are not checked for uniqueness
             self._deferred.append(task)
             return
+        # `_write_error` is set if the output folder is read-only.
         if self._write_error is not None and self._needs_new_arrays(decision):
             raise self._write_error
         if decision.writes and self._write_error is None:
             claimed = self._claim_and_decide(task)
-            if claimed is None:
+            if claimed is None:  # the task was queued, and will be started again later
                 return
             decision = claimed
+            # Do what needs no model, such as copying outputs. `audit` adds warnings about defects in legacy outputs.
             outcomes = self._log.audit(decision.task, self._updater.carry_out(decision))
             # Do not extract a feature for which another job has just found the video to be broken.
             names_to_extract = decision.actions.keys() - outcomes.keys()
@@ -259,11 +265,12 @@ class Scheduler:
             self._submit(decision, outcomes)
 
     def _claim_and_decide(self, task: Task) -> Decision | None:
-        """Claim a task's outputs, and decide again under the claim. Returns None if the task has to wait."""
+        """Lock (claim) a task's outputs against other jobs, and decide again. Returns None if the task has to wait."""
+        # If a possibly identical video is being extracted, wait in order to reuse its outputs.
         if self._decider.reuses_copies and self._copies.hold_back(task, self._claims.held_elsewhere):
-            self._order.reserve(task)
+            self._order.reserve(task)  # keep the task's place in the order of outcomes
             return None
-        if not self._claims.claim(task):
+        if not self._claims.claim(task):  # another process holds the claim
             return None
         decision = self._decider.decide(task.identify_again())
         if decision.task.name != task.name:  # another process has just given the name to another video
@@ -315,11 +322,13 @@ class Scheduler:
         finished = self._finished_at_start.pop(completed.task.index, {})
         outcomes = []
         for outcome in completed.outcomes:
+            # The worker skips a feature that was handled before submission. The earlier outcome says what was done.
             if outcome.extractor_name in finished and outcome.status == "skipped":
                 outcome = finished[outcome.extractor_name]
             elif completed.was_retried and outcome.status == "skipped":  # written by an earlier attempt
                 outcome = replace(outcome, status="done", reason="")
             if outcome.status == "done":
+                # Record how the video has changed since the previous run.
                 outcome = replace(outcome, change=completed.task.change or "new")
             outcomes.append(outcome)
         return outcomes
@@ -329,7 +338,7 @@ class Scheduler:
         outcomes = [outcome.with_name(task.name) for outcome in outcomes]
         self._running_names.discard(task.name)
         if task.packed is not None:
-            task.packed.release()
+            task.packed.release()  # the temporary copy of an archive member
         # A video that may be a copy of this video has waited to reuse its outputs, and can start now.
         copy = self._copies.finish(task)
         if copy is not None:
@@ -337,7 +346,7 @@ class Scheduler:
         self._health.add(task, outcomes)
         self.has_local_videos |= task.is_local
         self.num_ended += 1
-        if self._write_error is None:
+        if self._write_error is None:  # the output folder is writable
             self._updater.remember(task, outcomes)
         try:
             self._log.add(task, outcomes)
@@ -355,5 +364,5 @@ class Scheduler:
         self._observer.ended(outcomes)
         yield from self._order.finish(task, outcomes)
         if any(outcome.error == WriteError.__name__ for outcome in outcomes):
-            self._log.check_can_write()
-        self._health.check()
+            self._log.check_can_write()  # raises if the whole folder has become unwritable
+        self._health.check()  # raises if the failures so far mean that the run should stop

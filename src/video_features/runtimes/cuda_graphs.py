@@ -68,9 +68,9 @@ class CudaGraphRunner:
         self._synchronize = synchronize
         self._is_enabled = True
         # The following collections are keyed by a method's name and its input shapes.
-        self._eager_passes: Counter[Any] = Counter()
-        self._timings: Counter[Any] = Counter()
-        self._rejected: set[Any] = set()
+        self._eager_passes: Counter[Any] = Counter()  # the number of passes without a graph
+        self._timings: Counter[Any] = Counter()  # the number of timed passes
+        self._rejected: set[Any] = set()  # a graph does not pay off, or could not be captured
         self._graphs: OrderedDict[Any, ForwardFunction] = OrderedDict()  # the least recently used first
 
     def run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
@@ -88,6 +88,10 @@ class CudaGraphRunner:
         return function(batch)
 
     def _run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
+        """Replay the graph for this method and input shape. Without a graph, run eagerly, and perhaps capture one.
+
+        Graphs are kept in an LRU cache. If it is full, a new shape has to recur several times before it evicts a graph.
+        """
         key = method, tuple((tuple(leaf.shape), leaf.dtype) for leaf in iter_leaves(batch))
         is_full = len(self._graphs) >= MAX_GRAPHS
         if key in self._graphs:
@@ -105,23 +109,24 @@ class CudaGraphRunner:
 
     def _time_and_capture(self, key: Any, function: ForwardFunction, batch: Any) -> Any:
         """Run a timed pass and return its result. Capture a graph if launching kernels takes most of the time."""
-        result, fraction = self._measure_launch(function, batch)
-        pays_off = fraction > self.min_launch_fraction
+        result, launch_fraction = self._measure_launch(function, batch)
+        pays_off = launch_fraction > self.min_launch_fraction
         self._timings[key] += 1
+        # Other threads can distort a timing, so measure again on later passes before rejecting this shape.
         if not pays_off and self._timings[key] < MAX_TIMINGS:
             return result
         del self._eager_passes[key], self._timings[key]
         replay = None
         if pays_off:
             if len(self._graphs) >= MAX_GRAPHS:
-                self._graphs.popitem(last=False)
+                self._graphs.popitem(last=False)  # evict the least recently used graph
             replay = self._try_capture(function, batch, result)
         if replay is None:
             self._rejected.add(key)
         else:
             self._graphs[key] = replay
         choice = "a CUDA graph" if key in self._graphs else "no CUDA graph"
-        log.debug("Using %s for %s: launching kernels takes %.0f%% of a pass", choice, key, 100 * fraction)
+        log.debug("Using %s for %s: launching kernels takes %.0f%% of a pass", choice, key, 100 * launch_fraction)
         return result
 
     def _measure_launch(self, function: ForwardFunction, batch: Any) -> tuple[Any, float]:

@@ -85,14 +85,15 @@ class MemoryBudget:
         return MemoryReservation(self._freed, size, is_frame=True)
 
     def _wait_and_reserve_frames(self, size: int) -> None:
-        waited = 0
+        """Block until `size` bytes of frames fit into the memory budget, and reserve them."""
+        num_timeouts = 0
         while not self._try_reserve_frames(size):
             raise_if_stopped()
             try:
                 freed = self._freed.get(timeout=POLL_SECONDS)
             except Empty:
-                waited += 1
-                if waited % COLLECT_AFTER_WAITS == 0:
+                num_timeouts += 1
+                if num_timeouts % COLLECT_AFTER_WAITS == 0:
                     gc.collect()  # a previous video's error and its frames may form a reference cycle
                 continue
             with self._lock:

@@ -91,6 +91,7 @@ class Layer:
 
 def rewrite_convolutions(model: Model) -> None:
     """Rewrite the convolutions that Winograd speeds up, in place. The model must have its constants folded."""
+    # Winograd needs stride 1, so first convert strided convolutions with few input channels, as in a model's stem.
     for node in _find_convolutions(model, stride=2):
         channels_in = node.get_input_shape(1)[1]  # input 1 is the weights: (channels out, channels in, *kernel)
         if channels_in > MAX_STEM_CHANNELS:
@@ -166,19 +167,23 @@ def _describe_layer(node: Node) -> Layer:
 
 
 def _is_profitable(layer: Layer, nodes: Sequence[Node]) -> bool:
-    """Return whether computing the layer in tiles is cheaper than the convolutions that it would replace."""
+    """Return whether computing the layer in tiles is cheaper than the convolutions that it would replace.
+
+    Costs are counted in multiplications.
+    """
     if not layer.can_be_tiled:
         return False
     num_pixels = layer.batch_size * math.prod(layer.output_size)
-    direct_cost = num_pixels * sum(math.prod(node.get_input_shape(1)) for node in nodes)
+    direct_cost = num_pixels * sum(math.prod(node.get_input_shape(1)) for node in nodes)  # input 1 is the weights
 
     channels_out = len(nodes) * layer.channels_out
     num_weights = layer.channels_in * channels_out * math.prod(layer.kernel_size)
     num_tiles = math.prod(_index_output_tiles(layer).shape[:-1])
     values_per_tile, tiled_kernel_size = layer.transforms.weight.shape
+    # Each value of a Winograd tile is multiplied by its weights, and transformed once per input and output channel.
     cost_per_value = num_weights / tiled_kernel_size + TRANSFORM_COST * (layer.channels_in + channels_out)
-    cost: float = num_tiles * values_per_tile * cost_per_value
-    return num_tiles >= MIN_TILES and cost <= MAX_RELATIVE_COST * direct_cost
+    tiled_cost: float = num_tiles * values_per_tile * cost_per_value
+    return num_tiles >= MIN_TILES and tiled_cost <= MAX_RELATIVE_COST * direct_cost
 
 
 def _compute_transforms(kernel_size: int) -> Transforms:
@@ -207,10 +212,13 @@ def _transform_weights(layer: Layer, constants: Sequence[Output]) -> Node:
 
 
 def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Node:
-    """Input (B, channels in, *size) → output tiles (tiles, pixels per tile, channels out)."""
+    """Build a Winograd convolution: gather the input's tiles, transform them, apply the weights, and transform back.
+
+    Input (B, channels in, *size) → output tiles (tiles, pixels per tile, channels out).
+    """
     values_per_tile, channels_out, channels_in, _, _ = weights.get_output_shape(0)
     input_transform, output_transform = _constant(layer.transforms.input), _constant(layer.transforms.output)
-    before, after = layer.padding[0] if layer.has_direct_axis else (0, 0)
+    pad_before, pad_after = layer.padding[0] if layer.has_direct_axis else (0, 0)  # along the untiled axis
     pixels = _reshape(_channels_last(x), -1, channels_in)
     all_indices = _index_input_tiles(layer)
     num_bytes = all_indices.size * (channels_in + channels_out) * Type.f32.size
@@ -223,7 +231,7 @@ def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Nod
         # Multiply by the weights with a grouped convolution, in which each tile is a pixel and each position within a
         # tile is a group. If the kernel has an untiled axis, that axis is the image's width.
         image = _channels_first(_reshape(tiles, 1, -1, indices.shape[-2], values_per_tile * channels_in))
-        image = opset.group_convolution(image, weights, [1, 1], [0, before], [0, after], [1, 1])
+        image = opset.group_convolution(image, weights, [1, 1], [0, pad_before], [0, pad_after], [1, 1])
         tiles = _reshape(_channels_last(image), -1, values_per_tile, channels_out)
         outputs.append(opset.matmul(output_transform, tiles, False, False))
     return opset.concat(outputs, 0) if num_chunks > 1 else outputs[0]
@@ -254,17 +262,20 @@ def _index_output_tiles(layer: Layer) -> Array:
 def _index_tiles(layer: Layer, size: Sequence[int], padding: Sequence[tuple[int, int]]) -> Array:
     """Return the pixels of each tile, as indices into the flattened batch: (tiles, [direct axis,] pixels per tile).
 
+    The direct axis, if any, is the first axis after the batch. It is convolved directly instead of in tiles.
+
     Padding has an index beyond the last pixel, for which OpenVINO's `Gather` returns zeros.
     """
     num_pixels = layer.batch_size * math.prod(size)
     indices: Array = np.arange(num_pixels, dtype=np.int32).reshape(layer.batch_size, *size)
     for axis in layer.tiled_axes:
         before, after = padding[axis]
-        overlap = before + size[axis] + after - layer.output_size[axis]
+        overlap = before + size[axis] + after - layer.output_size[axis]  # the pixels that adjacent tiles share
         starts = np.arange(0, layer.output_size[axis], TILE_SIZE)
-        widths = [(0, 0)] * indices.ndim
-        widths[1 + axis] = (before, after + TILE_SIZE)  # the last tile may reach beyond the end
-        padded = np.pad(indices, widths, constant_values=num_pixels)
+        pad_widths = [(0, 0)] * indices.ndim
+        pad_widths[1 + axis] = (before, after + TILE_SIZE)  # the last tile may reach beyond the end
+        padded = np.pad(indices, pad_widths, constant_values=num_pixels)
+        # This axis now counts tiles, and a new last axis holds the pixels within a tile.
         indices = sliding_window_view(padded, TILE_SIZE + overlap, 1 + axis).take(starts, 1 + axis)
     pixels_per_tile = math.prod(indices.shape[1 + len(size) :])
     if layer.has_direct_axis:

@@ -67,6 +67,7 @@ def check_conflicts(settings: object, *, has_clips: bool = False) -> None:
     `has_clips` says that the model takes clips, which is only known after the model is built.
     """
     for rule in CONFLICTS:
+        # A rule applies if one of its `names` is set. That setting then needs one of the `others`, or excludes them.
         name = _find_set(settings, rule.names)
         if name is None:
             continue

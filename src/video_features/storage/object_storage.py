@@ -163,9 +163,10 @@ class ObjectStorage(Storage):
             with suppress(FileNotFoundError):
                 self._fs.rm_file(path)
 
+        # Leave out files that do not exist, if that is cheap to check.
         names = [name for name in names if not self.has_fast_size or self.size(name) is not None]
         for name in names:
-            self._update_listing(name, None)
+            self._update_listing(name, None)  # drop the file from the cached listing
         paths = {self._address(name) for name in names}
         # The bulk `rm` expands wildcards, so paths with such characters are removed one by one.
         bulk_paths = {path for path in paths if not GLOB_CHARACTERS & set(path)}
@@ -175,7 +176,7 @@ class ObjectStorage(Storage):
                 with suppress(FileNotFoundError):
                     self._fs.rm(list(bulk_paths))  # a single request, where supported
                     paths -= bulk_paths
-            list(self.map(remove, paths))
+            list(self.map(remove, paths))  # `list` waits for all removals
 
     def remove_unchanged(self, stats: Mapping[str, FileStat]) -> None:
         if not stats:
@@ -191,12 +192,12 @@ class ObjectStorage(Storage):
 
     def _remove_if_match(self, etags: Mapping[str, str | None]) -> list[str]:
         """Remove the files that still have these ETags. Return the names for which the server does not support that."""
-        if not hasattr(self._fs, "call_s3") or not all(etags.values()):
+        if not hasattr(self._fs, "call_s3") or not all(etags.values()):  # conditional deletes need S3, and all ETags
             return list(etags)
         from botocore.exceptions import ParamValidationError
 
         bucket = self._base.partition("/")[0]
-        names = {self._address(name).partition("/")[2]: name for name in etags}  # by key
+        names = {self._address(name).partition("/")[2]: name for name in etags}  # by S3 object key
         objects = [{"Key": key, "ETag": etags[name]} for key, name in names.items()]
         try:
             response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
@@ -205,9 +206,9 @@ class ObjectStorage(Storage):
                 raise
             log.debug("%s has no conditional deletes: %s", display_location(self.root), error)
             return list(etags)
-        codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
-        self._update_after_removal(etags, codes)
-        return [name for name, code in codes.items() if code == "NotImplemented"]
+        error_codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
+        self._update_after_removal(etags, error_codes)
+        return [name for name, code in error_codes.items() if code == "NotImplemented"]
 
     def _update_after_removal(self, names: Iterable[str], error_codes: Mapping[str, str]) -> None:
         """Update the cached listings after a bulk delete, and log the files that S3 did not remove."""

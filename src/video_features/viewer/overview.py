@@ -65,6 +65,7 @@ def class_totals(entries: Sequence[IndexEntry]) -> list[ClassTotal]:
     """Return the classes that are the top prediction somewhere, longest total time first."""
     totals: dict[str, ClassTotal] = {}
     for entry in entries:
+        # For each class: how long it is the top prediction, its highest probability, and the time step of that peak.
         for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True):
             hit = SearchHit.from_steps(entry, step, step, step, probability)
             total = totals.setdefault(label, ClassTotal(label, hit, 0, set()))
@@ -101,7 +102,7 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
         return
     sums = [sum(len(entry) * entry.mean for entry in group) for group in by_video.values()]
     means = l2_normalize(np.stack(sums))  # (videos, D)
-    folder_names, folders = np.unique([group[0].video.folder for group in by_video.values()], return_inverse=True)
+    folder_names, folder_ids = np.unique([group[0].video.folder for group in by_video.values()], return_inverse=True)
     candidates = sample_evenly(len(ids), MAX_NEIGHBOR_CANDIDATES)
     k = min(NUM_NEIGHBORS, len(candidates) - 1)
     for start in range(0, len(ids), NEIGHBOR_BATCH_SIZE):
@@ -109,13 +110,19 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
         for index, row in enumerate(similarities, start):
             is_other = candidates != index
             others, scores = candidates[is_other], row[is_other]
-            top = np.argpartition(-scores, k - 1)[:k]
-            neighbors = VideoNeighbors(ids[others[scores.argmax()]], float(scores.max()), float(1 - scores[top].mean()))
-            folder, votes = Counter(folders[others[top]].tolist()).most_common(1)[0]
-            same_folder = scores[folders[others] == folders[index]]
-            if folder != folders[index] and 2 * votes > k and len(same_folder):
-                margin = float(scores[top].mean() - np.sort(same_folder)[-k:].mean())
-                neighbors = replace(neighbors, folder=str(folder_names[folder]), misplaced=margin)
+            top_k = np.argpartition(-scores, k - 1)[:k]
+            nearest_id = ids[others[scores.argmax()]]
+            similarity = float(scores.max())
+            oddness = float(1 - scores[top_k].mean())
+            neighbors = VideoNeighbors(nearest_id, similarity, oddness)
+            neighbor_folders = folder_ids[others[top_k]].tolist()
+            majority_folder, votes = Counter(neighbor_folders).most_common(1)[0]
+            same_folder_scores = scores[folder_ids[others] == folder_ids[index]]
+            is_majority_elsewhere = majority_folder != folder_ids[index] and 2 * votes > k
+            if is_majority_elsewhere and len(same_folder_scores):
+                # How much more similar the neighbors are than the k nearest videos in the video's own folder.
+                margin = float(scores[top_k].mean() - np.sort(same_folder_scores)[-k:].mean())
+                neighbors = replace(neighbors, folder=str(folder_names[majority_folder]), misplaced=margin)
             yield ids[index], neighbors
 
 
@@ -128,13 +135,15 @@ class DuplicateSampler:
     def get(self, contents: FolderContents, space: str, timeout: float, *, refresh: bool) -> dict[str, Any]:
         """Return sample pairs of duplicates, or {} if they are not ready within `timeout` seconds.
 
+        `space` names the embedding space to search. The search runs in a background thread.
+
         With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed.
         """
         features = contents.spaces[space]
-        previous, future = self._latest.get(space, (None, None))
+        searched_features, future = self._latest.get(space, (None, None))
         needs_refresh = False
         if refresh and future is not None and future.done():
-            needs_refresh = previous != features or future.exception() is not None
+            needs_refresh = searched_features != features or future.exception() is not None
         if future is None or needs_refresh:
             future = Future()
             self._latest[space] = features, future
@@ -152,14 +161,20 @@ def _find_samples_into(contents: FolderContents, features: list[FeatureItem], fu
 
 
 def _find_samples(contents: FolderContents, features: list[FeatureItem]) -> dict[str, Any]:
+    """Search the outputs for duplicates, and return sample pairs for the viewer as JSON data.
+
+    The result includes the command that runs the same search in a terminal.
+    """
     result = find_duplicates_in(FeatureSet(contents.root, [item.output for item in features]))
     ids = {display_location(item.video.key): item.video.id for item in features}
     samples = []
     for sample in result.samples:
         pairs = [pair.to_columns() for pair in sample.pairs]
+        # Replace the paths of each video and its match (`twin`) with the viewer's video IDs.
         for pair in pairs:
             pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
         samples.append({**vars(sample), "pairs": pairs})
+    # The command has to name the model if the folder has embeddings of several models.
     options = ["--feature", features[0].model] if len(contents.spaces) > 1 else []
     command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(contents.root), *options))
     counts = {"videos": len(result.keep), "shots": result.shots}

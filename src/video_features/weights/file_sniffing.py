@@ -50,13 +50,15 @@ def sniff_file(path: Path) -> str:
 
 
 def _sniff_archive(path: Path, head: bytes) -> str:
+    """Explain why a zip or tar file cannot be loaded as weights. Return "" for other files, or if nothing is wrong."""
     if zipfile.is_zipfile(path):
         with zipfile.ZipFile(path) as archive:
             names = archive.namelist()
-        if any(name.endswith("/data.pkl") for name in names):
+        is_pytorch_checkpoint = any(name.endswith("/data.pkl") for name in names)
+        if is_pytorch_checkpoint:
             return MISNAMED_PYTORCH if path.suffix == ".safetensors" else ""
         return f"a zip archive that is not a checkpoint{_describe_contents(names)}: unpack it first"
-    if head.startswith(b"PK\3\4"):
+    if head.startswith(b"PK\3\4"):  # it starts like a zip file, but lacks the directory at the end
         return f"a truncated or damaged PyTorch checkpoint, or another zip archive: {DOWNLOAD_AGAIN}"
     if tarfile.is_tarfile(path):
         with tarfile.open(path) as archive:

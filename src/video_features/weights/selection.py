@@ -68,23 +68,23 @@ def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) 
     If there is no state dict, return whatever the file contains instead, so that the caller can describe it in an
     error.
     """
-    main_prefix, main = _enter_main_wrappers(saved)
-    states = dict(_iter_state_dicts(saved, is_tensor, "", set()))
-    if not states:
+    main_prefix, main = _enter_main_wrappers(saved)  # descends through standard keys such as `state_dict`
+    states_by_prefix = dict(_iter_state_dicts(saved, is_tensor, "", set()))
+    if not states_by_prefix:
         return main
-    models = _select_model_states(states)
-    tensors = {prefix + name: tensor for prefix, state in models.items() for name, tensor in state.items()}
-    key = _options.get().key
-    if main_prefix in states:  # a state dict at the top level, or under a standard key such as `model`
-        if key is None:
-            _warn_about_copies(path, main_prefix, states)
-    elif len(models) == 1:
-        (main,) = models.values()
+    model_states = _select_model_states(states_by_prefix)
+    all_tensors = {prefix + name: tensor for prefix, state in model_states.items() for name, tensor in state.items()}
+    weights_key = _options.get().key
+    if main_prefix in states_by_prefix:  # a state dict at the top level, or under a standard key such as `model`
+        if weights_key is None:
+            _warn_about_copies(path, main_prefix, states_by_prefix)
+    elif len(model_states) == 1:
+        (main,) = model_states.values()
     else:  # merge all state dicts; `select_backbone` later picks one by its prefix
-        main = tensors
-    if key is None or key == ROOT_KEY:
+        main = all_tensors
+    if weights_key is None or weights_key == ROOT_KEY:
         return main
-    return _select_by_key(key, main, tensors, path)
+    return _select_by_key(weights_key, main, all_tensors, path)
 
 
 def _enter_main_wrappers(saved: Any) -> tuple[str, Any]:
@@ -148,6 +148,7 @@ def select_backbone(
         if ties:
             raise _ambiguous_prefix_error(path, [best, *ties])
         _log_chosen_prefix(path, best, scores)
+    # If the empty prefix has won a tie, leave out the tensors under the other tied prefixes.
     names = (name for name in state if name.startswith(best) and not name.startswith(tuple(ties)))
     return best, {name: state[name] for name in names}
 

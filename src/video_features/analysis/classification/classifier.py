@@ -89,13 +89,14 @@ class Classifier:
 
     @classmethod
     def load(cls, location: str | os.PathLike[str]) -> Classifier:
-        """Raises SettingsError if the file is missing or is not a classifier."""
+        """Load a saved classifier. Raises SettingsError if the file is missing or is not a classifier."""
         parsed = parse_location(location)
         folder, name = split_location(parsed)
         file = display_location(parsed)
         try:
             content = open_storage(folder).read(name)
             parameters = safetensors.numpy.load(content)
+            # A safetensors file starts with the length of its JSON header, which holds the classifier's description.
             header_length = int.from_bytes(content[:HEADER_SIZE_BYTES], "little")
             header = json.loads(content[HEADER_SIZE_BYTES : HEADER_SIZE_BYTES + header_length])
             description = json.loads(header["__metadata__"][HEADER_KEY])
@@ -139,21 +140,24 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
         return
     steps = load_steps(output, classifier.key, classifier.per)
     probabilities = classifier.method.predict(classifier.parameters, steps.vectors, len(classifier.classes))
-    best = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)
+    step_classes = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)
     starts, ends = steps.starts.clip(0), steps.ends.copy()
     # If two steps overlap, or their gap is shorter than a step, move their boundary to the midpoint between them. A
     # longer gap ends the predicted range.
-    is_joined = starts[1:] - ends[:-1] < (ends - starts)[:-1]
+    gaps = starts[1:] - ends[:-1]
+    durations = ends - starts
+    is_joined = gaps < durations[:-1]
     joined = np.flatnonzero(is_joined)
-    ends[joined] = starts[joined + 1] = (ends[joined] + starts[joined + 1]) / 2
-    changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
+    midpoints = (ends[joined] + starts[joined + 1]) / 2
+    ends[joined] = starts[joined + 1] = midpoints
+    run_starts = np.flatnonzero((step_classes[1:] != step_classes[:-1]) | ~is_joined) + 1
     labels = parse_names(classifier.classes)  # a class such as "3" is reported as the number 3
-    for first, stop in pairwise([0, *changes.tolist(), len(best)]):
-        target = best[first]
-        if classifier.classes[target] == classifier.background:
+    for first, stop in pairwise([0, *run_starts.tolist(), len(step_classes)]):
+        class_index = step_classes[first]
+        if classifier.classes[class_index] == classifier.background:
             continue
-        confidence = round(float(probabilities[first:stop, target].mean()), 4)
-        columns = {"label": labels[target], "confidence": confidence}
+        confidence = round(float(probabilities[first:stop, class_index].mean()), 4)
+        columns = {"label": labels[class_index], "confidence": confidence}
         yield SegmentRow(output.source, _to_seconds(starts[first]), _to_seconds(ends[stop - 1]), columns)
 
 

@@ -52,11 +52,11 @@ class NeighborSearch:
     def nearest(
         self, rows: Indices, owners: Indices, sides: Indices | None = None, *, both_ways: bool = False
     ) -> tuple[npt.NDArray[np.int32], Vectors]:
-        """Run one round of the search among `rows`.
+        """Cluster the vectors at the indices `rows`, and find each vector's nearest neighbor within its cluster.
 
         Args:
             owners: The video or shot of each row, (N,).
-            sides: The file or set of each row, (N,). By default, its owner.
+            sides: The file or set of each row, (N,). Rows of the same side never match. By default, a row's owner.
             both_ways: Accept neighbors from any other side. By default, a neighbor's side must have a lower index.
 
         Returns:
@@ -65,16 +65,16 @@ class NeighborSearch:
         if sides is None:
             sides = owners
         # Compares the sides of two rows. The similarity of a pair that is not allowed is multiplied by False, or 0.
-        is_neighbor = np.not_equal if both_ways else np.greater
+        may_match = np.not_equal if both_ways else np.greater
         if both_ways:
             rows = self._random.permutation(rows)  # mixes identical vectors of different sides
         nearest, cosines = np.zeros(len(owners), np.int32), np.zeros(len(owners), np.float32)
         for cluster in self.partition(rows):
-            vectors, videos = self._vectors[cluster], owners[cluster]
-            scores = self.dot(vectors, vectors) * is_neighbor(sides[cluster, None], sides[cluster])
+            vectors, cluster_owners = self._vectors[cluster], owners[cluster]
+            scores = self.dot(vectors, vectors) * may_match(sides[cluster, None], sides[cluster])
             best = scores.max(axis=1)
             is_better = best > cosines[cluster]  # a row can be in two overlapping chunks
-            nearest[cluster[is_better]] = videos[scores.argmax(axis=1)[is_better]]
+            nearest[cluster[is_better]] = cluster_owners[scores.argmax(axis=1)[is_better]]
             cosines[cluster[is_better]] = best[is_better]
         return nearest, cosines
 
@@ -83,7 +83,10 @@ class NeighborSearch:
         return x @ y.T
 
     def _split(self, rows: Indices) -> list[Indices]:
-        """Group rows by the nearest of some random centroids."""
+        """Split `rows`, which are indices into the vectors, into groups by the nearest of some random centroids.
+
+        This is one level of a tree whose leaves have about `TARGET_CLUSTER_SIZE` vectors.
+        """
         num_final_clusters = len(rows) / TARGET_CLUSTER_SIZE
         levels = math.ceil(math.log(num_final_clusters, MAX_CENTROIDS))
         num_centroids = math.ceil(num_final_clusters ** (1 / levels))  # equal fan-out on each level
@@ -94,9 +97,11 @@ class NeighborSearch:
         # A single k-means step: with more, all rounds would converge to similar clusters.
         centroids = l2_normalize(self._random.standard_normal((num_centroids, sample.shape[1]), np.float32))
         assigned = self.dot(sample, centroids).argmax(axis=1)
-        centroids = l2_normalize(np.stack([sample[assigned == label].sum(axis=0) for label in np.unique(assigned)]))
-        offsets = self.dot(mean, centroids)
+        cluster_sums = np.stack([sample[assigned == label].sum(axis=0) for label in np.unique(assigned)])
+        centroids = l2_normalize(cluster_sums)
+        offsets = self.dot(mean, centroids)  # subtracting these from the scores equals centering each vector
         blocks = (self._vectors[rows[start : start + BLOCK_ROWS]] for start in range(0, len(rows), BLOCK_ROWS))
         labels = np.concatenate([(self.dot(block, centroids) - offsets).argmax(axis=1) for block in blocks])
         order = np.argsort(labels.astype(np.uint8), kind="stable")  # NumPy sorts bytes by radix sort
-        return np.split(rows[order], np.flatnonzero(np.diff(labels[order])) + 1)
+        group_starts = np.flatnonzero(np.diff(labels[order])) + 1
+        return np.split(rows[order], group_starts)

@@ -57,6 +57,7 @@ class ComparedSet:
         """Return the content of a summary file (.npz), which holds the moments of the two halves of the set.
 
         Its arrays are `count` (2,), `mean` (2, D), `factor` (2, K, D), and the metadata as JSON in `settings`.
+        A factor F encodes the covariance, which is proportional to FᵀF. The shorter factor is padded with zeros.
         """
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
         # A small set's factor consists of its centered embeddings. QR keeps the covariance without revealing them.
@@ -78,6 +79,7 @@ class ComparedSet:
 
 
 def _load_summary(file: Location) -> ComparedSet:
+    """Load a summary file (.npz), which holds the mean and covariance of each half of a set of videos."""
     folder, name = split_location(file)
     storage = open_storage(folder)
     location = display_location(file)
@@ -97,9 +99,13 @@ def _load_summary(file: Location) -> ComparedSet:
 
 
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:
-    """Open each path. If a folder has features of several models, use the model that the sets have in common."""
+    """Open the sets of videos to compare. Each path is an output folder, or a summary file with a set's statistics.
+
+    If a folder has features of several models, use the model that all sets have in common.
+    """
     summaries = {path: _load_summary(parse_location(path)) for path in paths if fspath(path).endswith(SUMMARY_SUFFIX)}
     indexes = {path: load_index(path) for path in paths if path not in summaries}
+    # {path: {model: its features}}
     folders = {path: index.select_embeddings(feature) for path, index in indexes.items()}
     for index in indexes.values():
         index.warn_about_missing()

@@ -51,6 +51,7 @@ class Chunk:
 
     @classmethod
     def quantize(cls, vectors: Vectors, starts: Seconds, ends: Seconds) -> Chunk:
+        """Store vectors (N, D) as their mean, weighted by duration, and each vector's int8 difference from the mean."""
         rows = np.empty(len(vectors), _row_dtype(vectors.shape[1]))
         weights = _to_weights(starts, ends)
         center = (weights / weights.sum()).astype(np.float32) @ vectors

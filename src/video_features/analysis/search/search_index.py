@@ -47,8 +47,9 @@ class IndexEntry(IndexedOutput):
         self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
         times = []
         is_measured = []
+        # A user's `VideoModel` may return NaN for a time step. The index has a zero vector there, not a unit vector.
         may_have_nan = item.metadata is not None and item.metadata.is_from_video_model
-        total = np.zeros(item.dim, np.float32)
+        total = np.zeros(item.dim, np.float32)  # the sum of the embeddings, weighted by duration
         for chunk in self.iter_chunks():
             times.append(np.stack([chunk.rows["start"], chunk.rows["end"]]))
             total += chunk.seconds * chunk.center

@@ -72,7 +72,7 @@ class RowStore:
         self._database.execute(f"CREATE TABLE segments ({', '.join(fields)})")
 
     def fill(self, rows: Iterable[SegmentRow]) -> None:
-        """Store the rows and apply the condition.
+        """Store the rows and record which of them match the user's SQL condition (`where`).
 
         The rows go to a temporary file first, because the column types for SQLite are known only after the last row.
         """
@@ -81,9 +81,9 @@ class RowStore:
             while batch := list(islice(rows, BATCH_ROWS)):
                 for row in batch:
                     self.num_rows += 1
-                    self._inspect(row)
+                    self._inspect(row)  # records the types of its cells in `_contents`
                 pickle.dump(batch, self._spool)
-            condition = TypeChecker(self._where or "1", self._contents).rewrite()
+            condition = TypeChecker(self._where or "1", self._contents).rewrite()  # "1" matches every row
             self._create_table()  # the types of the columns are only known now
             insert = f"INSERT INTO segments VALUES ({', '.join('?' * len(self._names))})"
             self._database.executemany(insert, map(self._to_sql_row, self._iter_spooled()))
@@ -111,25 +111,29 @@ class RowStore:
                 self._record_type(content, value, row)
 
     def _record_type(self, content: ColumnContent, value: float | str, row: SegmentRow) -> None:
-        """Update a column's `content` with one non-empty cell of `row`."""
-        number: object = value
+        """Record in a column's `content` which type of value one non-empty cell of `row` has.
+
+        For error messages, `first_text` describes the column's first string, and `first_word` its first string that is
+        not a number. The caller stops once `first_word` is set.
+        """
+        parsed: object = value
         if isinstance(value, str):
-            number = parse_cell(value)
+            parsed = parse_cell(value)
             cell = f"row {self.num_rows} ({escape_unprintable(display_location(row.path))}) has {short_repr(value)}"
             if not content.first_text:
                 content.first_text = cell
-            if type(number) not in (int, float):
+            if type(parsed) not in (int, float):
                 content.first_word = cell
         else:
             content.has_numbers = True
             content.has_booleans |= isinstance(value, bool)
-        content.has_large_integers |= isinstance(number, int) and abs(number) > MAX_EXACT_INTEGER
+        content.has_large_integers |= isinstance(parsed, int) and abs(parsed) > MAX_EXACT_INTEGER
 
     def _select_matches(self, where: str) -> Iterator[tuple[int]]:
         """Yield the numbers of the matching rows, from 1."""
         condition = requote_names(where)
         try:
-            self._database.set_authorizer(_allow_reading)
+            self._database.set_authorizer(_allow_reading)  # the user's condition must not modify anything
             try:
                 cursor = self._database.execute(f"SELECT _rowid_ FROM segments WHERE (\n{condition}\n)")
             finally:
@@ -184,13 +188,15 @@ class RowStore:
         (count,) = self._query("count(*)", is_number).fetchone()
         if not count:
             return None
+        # A percentile lies at a fractional index (rank) of the sorted values. Keep only the values on either side.
         ranks = {key: (count - 1) * percent / 100 for key, percent in PERCENTILES.items()}
         needed_ranks = {*map(math.floor, ranks.values()), *map(math.ceil, ranks.values())}
         ascending = self._query(quote_name(name), f"{is_number} ORDER BY 1")
         values = {}
         position = 0  # the number of values consumed
         for rank in sorted(needed_ranks):
-            (values[rank],) = next(islice(ascending, rank - position, None))
+            num_skipped = rank - position
+            (values[rank],) = next(islice(ascending, num_skipped, None))
             position = rank + 1
         percentiles = {
             key: round(_interpolate(values[math.floor(rank)], values[math.ceil(rank)], rank % 1), 6)

@@ -56,6 +56,7 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
         extractor = load(feature, device=str(device), **fast_settings)
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, extractor.vf_output_spec.choose_test_seconds(FPS))
+        # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
         tolerances = {} if device == CPU else extractor.vf_output_spec.get_device_tolerances()
         if tolerances:
             reference = load(feature, device="cpu", runtime="torch", **settings)
@@ -127,8 +128,8 @@ def _resolve_model_option(feature: str, options: dict[str, str]) -> dict[str, st
         if model is not None:
             raise SettingsError(f"{feature} has no choice of models: leave --model out")
         return settings
-    if model is None and get_model_name(family.Settings) == "":
-        card = registry.card(feature)
+    if model is None and get_model_name(family.Settings) == "":  # the family has no default model
+        card = registry.card(feature)  # the family's description; `shown` lists its example models
         examples = card.shown if card and card.shown else family.list_models()
         model = examples[0]
     return settings if model is None else {**settings, setting: model}

@@ -33,10 +33,12 @@ def pool_tokens(tokens: LayerTokens, selection: OutputSelection) -> Tensor:
     patches = tokens.patches
     if selection.pool == "cls" and tokens.class_token is not None:
         return tokens.class_token
-    if selection.token_grid is not None:
+    if selection.token_grid is not None:  # pool each frame's patches to side × side
         side = selection.token_grid
         maps = patches.flatten(0, -4).permute(0, 3, 1, 2)  # (B · T, D, h, w)
-        return adaptive_avg_pool2d(maps, side).permute(0, 2, 3, 1).reshape(*patches.shape[:-3], side, side, -1)
+        pooled = adaptive_avg_pool2d(maps, side).permute(0, 2, 3, 1)  # (B · T, side, side, D)
+        return pooled.reshape(*patches.shape[:-3], side, side, -1)
+    # Average all axes except the batch, the channels and, for "step", the time.
     averaged_axes = tuple(range(_count_leading_axes(selection), patches.dim() - 1))
     if selection.pool == "tokens" or not averaged_axes:
         return patches
@@ -57,16 +59,20 @@ def _count_leading_axes(selection: OutputSelection) -> int:
 
 
 def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection) -> LayerTokens:
-    """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it."""
+    """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it.
+
+    `layout.fold` is the number of batch entries per input, such as the frames of a clip that are encoded separately.
+    """
     # Split the batch axis into (B, fold), and then flatten all axes except B and the channels into one axis of tokens.
     by_input = torch.unflatten(output, layout.batch_axis, (-1, layout.fold)).movedim(layout.batch_axis, 0)
-    channel_axis = 1 + layout.channel_axis % output.dim()
+    channel_axis = 1 + layout.channel_axis % output.dim()  # the split has added one axis
     tokens = by_input.movedim(channel_axis, -1).flatten(1, -2)  # (B, n, D)
-    if not layout.grid:
+    if not layout.grid:  # a single vector per input
         return LayerTokens(tokens[:, 0])
     if selection.pool == "cls":
-        return LayerTokens(tokens, torch.stack([tokens[:, index] for index in layout.class_indices]).mean(0))
-    if layout.order is None:
+        class_tokens = torch.stack([tokens[:, index] for index in layout.class_indices])  # each frame may have one
+        return LayerTokens(tokens, class_tokens.mean(0))
+    if layout.order is None:  # the patches are already in the order of the grid
         patches = tokens[:, layout.start :]
     elif tokens.shape[1] == len(layout.order) + len(layout.class_tokens) + len(layout.other_tokens):
         order = _copy_to_gpu(tuple(layout.order), tokens.device) if tokens.is_cuda else list(layout.order)
@@ -136,6 +142,8 @@ def capture_tensors(
     stops_early: bool = True,
 ) -> list[T]:
     """Run `forward`, capture the tensor at each of the `taps`, and return `convert(index, tensor)` for each tap.
+
+    A tap is a point in the forward pass: a module's input or output, or the input of the n-th call of a function.
 
     With `stops_early`, the forward pass is aborted once all tensors are captured.
 
@@ -219,6 +227,8 @@ class SubmoduleReader(nn.Module):
         self._predicts = predicts
 
     def forward(self, batch: Any) -> tuple[Tensor, Tensor | None]:
+        """Run the model, and return the pooled outputs of the selected layers, and the logits if they are requested."""
+        # The trace says where in the model to capture each selected tensor (`taps`), and how its tokens are laid out.
         selection, trace = self._selection, self._find_trace(batch)
         logits = None
 
@@ -234,6 +244,7 @@ class SubmoduleReader(nn.Module):
         pooled = capture_tensors(run_model, self.model, trace.taps, pool, stops_early=not self._predicts)
         if not selection.saves_by_name(len(pooled)):
             return _stack_layers(pooled, selection), logits
+        # Tensors that are saved as separate arrays may differ in shape. Flatten and join them; they are split later.
         first_axis = _count_leading_axes(selection)
         return torch.cat([tensor.flatten(first_axis) for tensor in pooled], dim=-1), logits
 

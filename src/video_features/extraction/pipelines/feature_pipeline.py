@@ -99,8 +99,9 @@ class FeaturePipeline(Pipeline):
         self._quantizes = settings.dtype == "int8"
         self._buffers: dict[str, OutputBuffer] = {}
         for stream in streams:
-            if not _awaits_real_inputs(stream):
+            if not _awaits_real_inputs(stream):  # otherwise, its first embedding determines the buffers
                 self._create_buffers(stream)
+        # The time range of each stored embedding, by stream key.
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
@@ -151,7 +152,7 @@ class FeaturePipeline(Pipeline):
         """Signal the end of the input. Call this while the source is still open."""
         for warning in self.sampler.warnings():
             self._source.warnings.add(warning)
-        self._check_start(self._last_end)
+        self._check_start(self._last_end)  # sets `self.error` if the time range starts after the track's end
         if self.error is not None:
             return
         try:
@@ -160,7 +161,7 @@ class FeaturePipeline(Pipeline):
         except Exception as error:
             self._fail(error)
         else:
-            self._describe_source()
+            self._describe_source()  # record the source's metadata while it is still open
 
     @property
     def num_steps(self) -> int:
@@ -185,7 +186,7 @@ class FeaturePipeline(Pipeline):
             self._append(self._processor.drain())
             self._store_pooled()
             for check in self._checks.values():
-                check.finish()
+                check.finish()  # raises if an embedding was not finite
             self._source.warnings.finish()
             return self._build_features()
         except Exception as error:
@@ -197,6 +198,7 @@ class FeaturePipeline(Pipeline):
         The last `keep` time steps stay in the pipeline. This works only if the outputs are buffered in memory.
         """
         count = self.num_steps - keep
+        # Yield nothing more once a stream has produced NaN or infinity.
         if count > 0 and all(check.has_passed for check in self._checks.values()):
             if not self._builder.has_described_source:
                 self._describe_source()
@@ -208,7 +210,7 @@ class FeaturePipeline(Pipeline):
         if self.error is not None:
             raise self.error
         for check in self._checks.values():
-            check.finish()
+            check.finish()  # raises if an embedding was not finite
 
     def catch_up(self) -> Iterator[Features]:
         """Like `take_finished`, but also compute all time steps whose samples have been pushed."""
@@ -271,26 +273,26 @@ class FeaturePipeline(Pipeline):
         """Raise MediaError if the input is too short for any embedding, and warn about segments that yield none."""
         streams = self._streams
         sampler = self.sampler
-        if isinstance(self._processor, SegmentProcessor):
+        if isinstance(self._processor, SegmentProcessor):  # the video is not split into segments
             check_min_length(self._name, streams, sampler, sampler.num_selected)
             return
         assert self.segmentation is not None
-        counts = self._processor.sample_counts
-        total = len(self.segmentation.segments)
-        if total:  # a video without speech has no sentences
+        counts = self._processor.sample_counts  # one count for each segment that decoding has reached
+        num_segments = len(self.segmentation.segments)
+        if num_segments:  # a video without speech has no sentences
             check_min_length(self._name, streams, sampler, max(counts, default=0), " in the longest segment")
         warn = self._source.warnings.add
         for warning in self._processor.warnings:
             warn(warning)
-        too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
-        if too_short:
+        num_too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
+        if num_too_short:
             drops_tail = self._provenance.settings.get("tail") == "drop"
             hints = [sampler.padding_hint] if drops_tail else []
             hints += suggest_total(self._name, streams, sampler)
-            warn(f"too short for {self._name}: {too_short} of {total} segments", hints=hints)
-        too_late = total - len(counts)
-        if too_late:
-            warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")
+            warn(f"too short for {self._name}: {num_too_short} of {num_segments} segments", hints=hints)
+        num_after_end = num_segments - len(counts)
+        if num_after_end:
+            warn(f"after the end of the {sampler.media_type}: {num_after_end} of {num_segments} segments")
 
     def _append(self, embeddings: KeyedEmbeddings) -> None:
         for key, embedding in embeddings:
@@ -305,12 +307,13 @@ class FeaturePipeline(Pipeline):
         Raises MediaError if the embedding does not have the expected shape.
         """
         stream = self._streams_by_key[key]
-        probe = stream.vf_model_slot.probe
-        if probe is None:
+        probe = stream.vf_model_slot.probe  # measures the model's output shape for each input size
+        if probe is None:  # the model's shapes are declared, not measured
             return
         is_first_embedding = not self._spans[key] and not self._num_taken
         if is_first_embedding:
-            if probe.find_result(self._item_shapes[key]) is not None:
+            is_input_size_measured = probe.find_result(self._item_shapes[key]) is not None
+            if is_input_size_measured:
                 stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
             self._create_buffers(stream)
         if embedding.value.shape != stream.output_shape:
@@ -330,7 +333,9 @@ class FeaturePipeline(Pipeline):
         if stream.vf_integer_dtypes:
             floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
             checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
-        if self._checks[key].is_finite(self._num_taken + len(self._spans[key]), checked):
+        step_index = self._num_taken + len(self._spans[key])
+        # A non-finite embedding is not stored. The check remembers it, and fails the video later.
+        if self._checks[key].is_finite(step_index, checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
         # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
@@ -459,10 +464,11 @@ class FiniteCheck:
         scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
         are_scores_finite = all(map(math.isfinite, scores))
         with np.errstate(over="ignore"):
-            stored = np.array(peak, self._stream.dtype)
+            stored = np.array(peak, self._stream.dtype)  # infinite if the peak overflows the output dtype
         if math.isfinite(stored) and are_scores_finite:
             return True
         self._bad.append((index, float(embedding.span.seconds)))
+        # The error blames the output dtype only if every failed embedding was finite before the cast.
         self._is_overflow &= math.isfinite(peak) and are_scores_finite
         if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
             raise self._error(" and perhaps more") from FloatingPointError()
@@ -538,7 +544,10 @@ def iter_feeding(
     on_progress: PositionCallback = lambda _: None,
     read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
 ) -> Generator[None, None, None]:
-    """Like `feed_pipelines`, but yield after each sample. `read` can wrap the sample iterator to read ahead."""
+    """Decode the source once, push each frame or audio chunk to the pipelines that use it, and end the pipelines.
+
+    Yields after each frame or chunk. `read` can wrap the iterator of decoded samples, to read ahead.
+    """
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
     consumers = _group_by_track(active)
     samplers = [pipeline.sampler for pipeline in active]
@@ -552,7 +561,7 @@ def iter_feeding(
         frame_filter = _choose_frame_filter(active)
         for track, sample in read(source.samples(needed_tracks, frame_filter, in_step=interleave)):
             decoding_seconds += time.monotonic() - now
-            _push_sample(track, sample, consumers[track])
+            _push_sample(track, sample, consumers[track])  # also removes finished pipelines from the list
             if not consumers[track]:
                 needed_tracks.discard(track)
             if not isinstance(sample, MediaError):

@@ -85,14 +85,14 @@ class ImageTransform:
         """
         transform = self
         resize = settings.resized if isinstance(settings, SizeSettings) else ()
-        side = settings.crop_size if isinstance(settings, ResizeSettings) else None
+        crop_side = settings.crop_size if isinstance(settings, ResizeSettings) else None
         if resize:
             transform = replace(transform, resize=resize, longest=None)
-        if side is not None and self.crop != (side, side):
-            transform = replace(transform, crop=(side, side))
-            is_side_or_square = len(set(self.resize)) == 1
-            if not resize and is_side_or_square and self.resize[0] < side:
-                transform = replace(transform, resize=(side,) * len(self.resize), is_enlarged=True)
+        if crop_side is not None and self.crop != (crop_side, crop_side):
+            transform = replace(transform, crop=(crop_side, crop_side))
+            is_side_or_square = len(set(self.resize)) == 1  # (224,) or (224, 224)
+            if not resize and is_side_or_square and self.resize[0] < crop_side:
+                transform = replace(transform, resize=(crop_side,) * len(self.resize), is_enlarged=True)
         has_new_sizes = transform != self
         if has_new_sizes and transform.crop:
             if transform.resize:
@@ -147,11 +147,11 @@ class ImageTransform:
         pixels = self._crop(self._resize(pictures))
         if self.is_bgr:
             pixels = get_array_module(pixels).flip(pixels, (-3,))
-        if self.keeps_levels:
+        if self.keeps_levels:  # the model takes uint8 pixels, without normalization
             return pixels
         if get_array_module(pixels) is np:
             pixels = np.ascontiguousarray(pixels)
-        if self.values:  # look each pixel up in the three channels' tables, which are laid end to end
+        if self.values:  # normalize with a lookup table per channel; the three tables are laid end to end
             table = np.broadcast_to(np.array(self.values, np.float32), (3, UINT8_LEVELS)).flatten()
             channel_offsets = to_same_device(pixels, UINT8_LEVELS * np.arange(3)[:, None, None])
             return to_same_device(pixels, table)[pixels + channel_offsets]
@@ -166,18 +166,18 @@ class ImageTransform:
     def _resize(self, images: Any) -> Any:
         """Resize images. For a single crop, only its region is computed."""
         height, width = images.shape[-2:]
-        size = self.size(height, width)
-        region = size
+        new_size = self.size(height, width)
+        region_size = new_size
         if self.crop and self.crops == 1:
-            region = min(self.crop[0], size[0]), min(self.crop[1], size[1])
-        start = self.centre(size, region)
-        if size == (height, width):
-            return crop_region(images, start, region)
+            region_size = min(self.crop[0], new_size[0]), min(self.crop[1], new_size[1])
+        top_left = self.centre(new_size, region_size)
+        if new_size == (height, width):
+            return crop_region(images, top_left, region_size)
         scale = self.scale(height, width)
         pixels = resize_region(
-            images, size, start, region, interpolation=self.interpolation, backend=self.backend, scale=scale
+            images, new_size, top_left, region_size, interpolation=self.interpolation, backend=self.backend, scale=scale
         )
-        if self.backend == "pytorch-float" and self.keeps_levels:
+        if self.backend == "pytorch-float" and self.keeps_levels:  # this backend returns floats, but uint8 is wanted
             levels = pixels.round().clip(0, 255)
             return levels.astype(np.uint8) if isinstance(levels, np.ndarray) else levels.byte()
         return pixels.round() if self.rounds_levels else pixels
@@ -186,7 +186,7 @@ class ImageTransform:
         """Take the crops of images (…, 3, H, W), after padding them with `fill` if they are too small."""
         if not self.crop:
             return images
-        library = get_array_module(images)
+        library = get_array_module(images)  # numpy or torch
         height, width = self.crop
         size = images.shape[-2:]
         padded = max(height, size[0]), max(width, size[1])
@@ -199,9 +199,10 @@ class ImageTransform:
             top, left = (padded[0] - size[0]) // 2, (padded[1] - size[1]) // 2
             canvas = to_same_device(images, library.empty((*images.shape[:-2], *padded), dtype=images.dtype))
             canvas[...] = to_same_device(images, np.array(self.fill)[:, None, None])
-            crop_region(canvas, (top, left), size)[...] = images
+            crop_region(canvas, (top, left), size)[...] = images  # paste the images into the center
             images = canvas
         crops = take_crops(images, (height, width), self.crops, self.centre)
+        # Several crops: (crops, …, 3, h, w) → (…, crops, 3, h, w).
         return crops if self.crops == 1 else library.moveaxis(crops, 0, -4)
 
 

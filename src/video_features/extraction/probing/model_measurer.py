@@ -67,6 +67,7 @@ class ModelMeasurer(Generic[Details]):
             with log_and_ignore(Exception, log, "Cannot build %s again", self._stream.model):
                 wrapper.model = self._build_model(device)
                 with fork_random_states(seed=1):
+                    # Run the second input (index 1) through the rebuilt model.
                     rebuilt_features = ProbePasses(inputs, device).compute(wrapper, 1)
                 result = replace(result, is_deterministic=is_close(rebuilt_features, second_features))
             return result
@@ -113,7 +114,10 @@ class ModelMeasurer(Generic[Details]):
     def _compare_passes(
         self, model: nn.Module, inputs: Sequence[Any], device: Device
     ) -> tuple[nn.Module, ProbeResult[Details], Array]:
-        """Run two inputs alone and together. Return the model's wrapper, the result and the second input's features."""
+        """Test whether a model is deterministic, and whether two inputs give the same features in a batch as alone.
+
+        Returns the model inside the wrapper that selects its outputs, the findings, and the second input's features.
+        """
         passes = ProbePasses(inputs, device)
         with self._explain_failure(inputs[0]), fork_random_states(seed=0):
             wrapper, details = self._probe.prepare_model(model, passes.make_batch)
@@ -123,7 +127,7 @@ class ModelMeasurer(Generic[Details]):
                     f"{self._stream.model} returns the shape {first.shape} for a batch of one input",
                     hints=["make it return (batch, dimension), as with flatten(1) instead of squeeze()"],
                 )
-            recorder = PrecisionRecorder(wrapper)
+            recorder = PrecisionRecorder(wrapper)  # notes the lowest precision in which the model computes
             is_batch_independent = False
             with log_and_ignore(Exception, log, "%s fails on a batch of two inputs", self._stream.model), recorder:
                 together = passes.compute(wrapper, 0, 1)
@@ -134,6 +138,7 @@ class ModelMeasurer(Generic[Details]):
         outputs = zip(split(first), split(second), strict=True)
         result = ProbeResult(
             shape=first.shape[1:],
+            # A few random projections of each output serve as a fingerprint of the model's results.
             samples=[_project(np.append(*pair)) for pair in outputs],
             # The same batch runs in the same kernels, so half precision needs no wider tolerance here.
             is_deterministic=self._probe.outputs_agree(details, TOLERANCES["fp32"], first_again, first),

@@ -43,9 +43,9 @@ class FrameSampler(VisualSampler):
         keeps_short_video: bool = False,
     ) -> None:
         super().__init__(settings, frames, limit=limit)
-        self._total = self.choices.total
-        self._early_ticks = range(0)  # ticks in the segment that wait for its first frame
-        self._has_all_ticks = False
+        self._total = self.choices.total  # the requested number of frames (extraction_total), or None
+        self._early_ticks = range(0)  # sampling times (ticks) in the segment that wait for its first frame
+        self._has_all_ticks = False  # whether decoding has reached the segment's last tick
         self._keeps_short_video = keeps_short_video and self._is_full_video and self._requested_fps is not None
         # The frame to yield if the video is too short for any tick: the latest frame, extended back to the video's
         # start.
@@ -89,18 +89,19 @@ class FrameSampler(VisualSampler):
         vars(self).pop("_ticks", None)  # clears the cached property
 
     def _spread_evenly(self, total: int) -> ConstantRate:
-        """Return the grid that spreads `total` frames evenly over the time in which the video has frames."""
+        """Return sampling times that spread `total` frames evenly over the time in which the video has frames."""
         track = self.track
         count = track.frame_count()
         times = self._try_frame_times()
         if times is not None:
+            # The time ranges within the segment that have frames. Timestamp gaps split them.
             within = [self.segment.overlap(*covered) for covered in self._covered_ranges(times)]
             seconds = sum((end - start for start, end in within), Fraction(0))
             # Use the real timestamps if they have gaps or contradict the header.
             if seconds and (len(within) > 1 or not times.matches_header(count, track.fps, total)):
                 return ConstantRate(total / seconds, next(start for start, end in within if start < end))
         # If the header says that the segment has no frames, assume full coverage: the header may be wrong.
-        coverage = self._get_coverage(count) or 1
+        coverage = self._get_coverage(count) or 1  # the fraction of the track that lies in the segment
         return ConstantRate(rate_for_total(total, track.fps, count * coverage), self.segment.start)
 
     def _try_frame_times(self) -> FrameTimes | None:
@@ -159,13 +160,14 @@ class FrameSampler(VisualSampler):
         if rate is None:
             yield from super()._select(sample)
             return
-        end = self._effective_end(sample)
+        end = self._effective_end(sample)  # excludes a timestamp gap that is skipped
         position = self._locate(sample, end)
         frame_ticks = rate.take_ticks(sample.seconds, end)
         ticks = _intersect_ticks(frame_ticks, self._ticks)
         if ticks:
             self._fallback = None
         elif self._keeps_short_video and not self.num_selected:
+            # No tick so far. Keep this frame as a fallback, in case the video ends before its first tick.
             video_start = sample.seconds if self._fallback is None else self._fallback.seconds
             self._fallback = sample.retimed(video_start, end)
         self._has_all_ticks = frame_ticks.stop >= self._ticks.stop
@@ -178,10 +180,10 @@ class FrameSampler(VisualSampler):
             del self._ticks  # recomputed from the new origin
         if position == RangePosition.BEFORE:
             if ticks and self._fills_early_ticks:
-                self._early_ticks = ticks
+                self._early_ticks = ticks  # the segment's first frame will fill these ticks
         elif position == RangePosition.INSIDE:
             yield from self._repeat_at_ticks(sample, ticks, grid)
-        elif self._last is not None:
+        elif self._last is not None:  # after the segment: repeat the segment's last frame
             yield from self._repeat_at_ticks(self._last, ticks, grid)
 
     @property
@@ -194,8 +196,11 @@ class FrameSampler(VisualSampler):
         return not self._has_own_grid or self._total is not None or isinstance(self._rate, DisplayedRate)
 
     def _select_remaining(self) -> Iterator[Frame]:
-        """At the end of the input, yield the last frame for any unused ticks, or once if nothing was selected."""
-        fallback = self._fallback
+        """At the end of the input, yield the last frame for each sampling time (tick) that still has no frame.
+
+        The last frame is also yielded once if nothing was selected.
+        """
+        fallback = self._fallback  # the frame to use if the video is too short for any tick
         if fallback is not None and not self._has_ticks(fallback.seconds, fallback.end_seconds):
             yield fallback
         last = self._last
@@ -203,7 +208,7 @@ class FrameSampler(VisualSampler):
             rate = self._rate
             ticks = range(0)
             # Also fill a tick that lies within the last frame but would normally select the frame after it.
-            if self._has_own_grid:
+            if self._has_own_grid:  # the segment is sampled as if it were a separate file
                 next_tick_seconds = rate.tick_time(rate.first_tick_from(last.end_seconds))
                 ticks = rate.take_ticks(last.end_seconds, next_tick_seconds)
             yield from self._repeat_at_ticks(last, _intersect_ticks(ticks, self._ticks), rate)
@@ -219,21 +224,24 @@ class FrameSampler(VisualSampler):
         return (frame.retimed(grid.tick_time(tick), grid.tick_time(tick + 1)) for tick in chain(early, ticks))
 
     def _expected_without_limit(self) -> int:
-        """Count the ticks that lie in both the segment and the track, according to the track's header."""
-        if self._total is not None:  # needs no scan of the file
+        """Predict the number of selected frames from the track's header.
+
+        One frame is selected for each sampling time (tick) that lies in both the segment and the track.
+        """
+        if self._total is not None:  # extraction_total gives the number without a scan of the file
             return self._total if self._get_coverage() else 0
         track, rate = self.track, self._rate
-        if rate is None:
+        if rate is None:  # every frame is selected
             return super()._expected_without_limit()
-        count = track.frame_count() if self._has_own_grid else None
-        start, end = track.start_seconds, get_track_end(track, count)
-        coverage = self.segment.coverage(start, end)
+        num_frames = track.frame_count() if self._has_own_grid else None
+        start, end = track.start_seconds, get_track_end(track, num_frames)
+        coverage = self.segment.coverage(start, end)  # the fraction of the track that lies in the segment
         if self._first_frame_seconds is not None:  # sampling=first
             start = self._first_frame_seconds
-        elif count is not None:
+        elif num_frames is not None:
             # The segment is sampled as a separate file: count from its first frame, up to the last tick before the end.
-            inside = self._find_declared_frames(count)
-            start += inside.start / track.fps if inside else 0
+            frames_in_segment = self._find_declared_frames(num_frames)
+            start += frames_in_segment.start / track.fps if frames_in_segment else 0
             end = rate.tick_time(rate.first_tick_from(end))
         expected = len(_intersect_ticks(rate.all_ticks(start, end), self._ticks))
         selects_at_least_one = self._keeps_short_video or not self._is_full_video

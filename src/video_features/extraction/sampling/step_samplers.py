@@ -263,11 +263,13 @@ class AudioStepSampler(AudioSampler):
         buffer_end = round_half_away((self._start_seconds or Fraction(0)) * rate) + self._resampled
         buffer_start = buffer_end - len(self._buffer)
         self.is_done = buffer_end >= self.step_grid.end * rate
+        # A time step has one or more excerpts. The next excerpt is number `_window_index` of step `_step`.
         while self._step < self.step_grid.count:
             audio = self._get_step_audio(self._step)
             first = audio.first + audio.window.shifted_start(self._window_index, audio.length)
             stop = min(first + audio.window.size, audio.first + audio.length)
             # If the next excerpt is incomplete, drop the audio that is no longer needed, and wait for more.
+            # Also wait if the step is not settled, which means that the end of the audio could still move it.
             if not is_last and (stop > buffer_end or not self._is_settled(self._step)):
                 self._buffer = self._buffer[max(0, self._find_first_needed(first) - buffer_start) :]
                 return
@@ -318,8 +320,9 @@ class StreamingAudioStepSampler(AudioStepSampler):
         segment: Segment | None,
         settings: FeatureSettings,
     ) -> None:
-        empty = Fraction(0), Fraction(0)
-        grid = StepGrid(SamplingChoices.from_settings(settings), segment or Segment(), empty, None)
+        # The grid of time steps starts out empty. `push` extends it as the audio is decoded.
+        empty_extent = Fraction(0), Fraction(0)
+        grid = StepGrid(SamplingChoices.from_settings(settings), segment or Segment(), empty_extent, None)
         super().__init__(grid, window, track, segment, settings)
         self._source = source
         self._decoded_end = Fraction(0)
@@ -346,18 +349,20 @@ class StreamingAudioStepSampler(AudioStepSampler):
         self._decoded_end = sample.end_seconds
         self._pending.append(self.resampler.push(sample))
         grid = self.step_grid
+        # The audio lasts at least this long, even if this chunk is the last and ends with the codec's padding.
         earliest_end = trim_codec_padding(self.track, sample.end_seconds)
         if self.segment.ends_by(earliest_end):
-            self._settle_at_decoded_end()
+            self._settle_at_decoded_end()  # finalizes the time steps, and sets `_knows_end`
         if self._knows_end:
             yield from self._cut_windows(self._take_pending())
             return
-        if earliest_end < self._next_check_seconds:
+        if earliest_end < self._next_check_seconds:  # the next step is still incomplete
             return
+        # Extend the time steps over the audio so far. A step is settled once further audio cannot change it.
         grid.set_extent(self._start_seconds, earliest_end)
         if not grid.count or grid.is_settled(self._step):
             yield from self._cut_windows(self._take_pending())
-            self.is_done = False  # `_cut_windows` has taken the audio decoded so far for the whole track
+            self.is_done = False  # `_cut_windows` assumes that the track ends here, but more audio may follow
         if grid.count:
             self._next_check_seconds = grid.start + (self._step + 1) / grid.steps_per_second
 

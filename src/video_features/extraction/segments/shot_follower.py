@@ -80,9 +80,10 @@ class ShotFollower:
 
     def _hold(self, frame: Frame) -> None:
         """Pass on the held frames whose shot is now known, and hold `frame`. If too many are held, drop them all."""
-        if self._has_overflowed:
+        if self._has_overflowed:  # `finish` will decode the frames again
             return
         self._update_segments()
+        # `_held` has (frame, memory reservation) pairs, oldest first. Shots are known up to `_released_until`.
         while self._held and self._held[0][0].end_seconds < self._released_until:
             self._push(self._held.popleft()[0])
         height, width = frame.size or (0, 0)

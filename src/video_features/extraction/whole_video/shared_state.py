@@ -138,6 +138,7 @@ class _AttributeUse:
         return package != PACKAGE and not is_library
 
     def _add_code(self, code: CodeType, global_values: dict[str, Any]) -> None:
+        """Record the attributes and globals that `code` uses or assigns, and follow the functions that it refers to."""
         for instruction in dis.get_instructions(code):
             if instruction.opname in ("STORE_ATTR", "DELETE_ATTR", "STORE_GLOBAL"):
                 self.assigned.add(instruction.argval)
@@ -146,6 +147,7 @@ class _AttributeUse:
         for name in code.co_names:
             self._add_name(name)
             self._add_global(global_values.get(name), code)
+        # With `getattr`, `vars` and the like, the code may use any attribute of the model, or any name in a string.
         if DYNAMIC_LOOKUPS.intersection(code.co_names):
             strings = [constant for constant in code.co_consts if isinstance(constant, str)]
             for name in (*vars(self._owner), *strings):

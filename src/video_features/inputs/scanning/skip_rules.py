@@ -144,6 +144,7 @@ def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> Ski
     if rule is None:
         return None
     for part in pattern:
+        # A component is specific unless it has only wildcards, or selects videos by their suffix.
         is_specific = bool(part.strip("*?")) and not part.lower().endswith(VIDEO_SUFFIXES)
         is_requested = rule.matches(part, is_folder=is_folder) or (is_folder and is_specific)
         if is_requested and fnmatchcase(name.lower(), part.lower()):

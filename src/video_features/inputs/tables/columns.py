@@ -183,15 +183,16 @@ def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     The first line of a file (`is_first`) needs only one known column name. A later line needs more evidence, because
     `Video, part 2` may be a file name in a plain list.
     """
-    named = [cell for cell in cells if cell]
-    roles = [column_role(cell) for cell in named if column_role(cell)]
-    if not roles or any(map(_looks_like_data, named)):
+    filled_cells = [cell for cell in cells if cell]
+    roles = [column_role(cell) for cell in filled_cells if column_role(cell)]
+    if not roles or any(map(_looks_like_data, filled_cells)):
         return False
-    if len(named) == 1:
-        if "/" in named[0]:  # a path, such as videos/clip
+    if len(filled_cells) == 1:
+        if "/" in filled_cells[0]:  # a path, such as videos/clip
             return False
         return is_first or roles == ["file"]
-    has_clear_names = len(roles) > 1 or "file" in roles or any(map(NON_TIME_COLUMN.search, named))
+    # `NON_TIME_COLUMN` matches other common column names, such as `label` or `split`.
+    has_clear_names = len(roles) > 1 or "file" in roles or any(map(NON_TIME_COLUMN.search, filled_cells))
     return is_first or has_clear_names
 
 
@@ -222,7 +223,7 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
 
 
 def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str]) -> dict[str, str]:
-    """Return {role: column}. See `assign_columns` for the arguments."""
+    """Return {role: column}, such as {"path": "video", "start": "start_ms"}. See `assign_columns` for the arguments."""
     by_role: dict[str, list[str]] = {}  # each role's columns, with the preferred unit first
     units = list(UNIT_WORDS)
     for name in sorted(_list_relevant_columns(rows), key=lambda name: units.index(column_unit(name))):
@@ -289,8 +290,9 @@ def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) ->
 
     Returns False if they may be two parts of one time, such as 2 s and 500 ms.
     """
+    # If the times are the same, the number in `other` is at least this many times the number in `column`.
     min_ratio = MIN_REPEAT_RATIOS.get((column_unit(column), column_unit(other)))
-    if min_ratio is None:
+    if min_ratio is None:  # there is no rule for this pair of units
         return False
     for row in rows:
         time = try_parse_time(row[column]) or 0
@@ -307,16 +309,18 @@ def check_units(cells: Mapping[str, Any]) -> None:
     `cells` is {column: cell} for the times of one segment.
     """
     for name, other in permutations(cells, 2):
-        unit = column_unit(other)
-        if column_unit(name) or unit in ("", "s"):
+        other_unit = column_unit(other)
+        # There is no doubt if `name` has its own unit, or if `other` is in seconds, which is the default.
+        if column_unit(name) or other_unit in ("", "s"):
             continue
-        if unit == "frames" and column_words(name) & TIMESTAMP_WORDS:  # `start_time` cannot mean frames
+        if other_unit == "frames" and column_words(name) & TIMESTAMP_WORDS:  # `start_time` cannot mean frames
             continue
         text = cell_text(cells[name])
-        if re.fullmatch(r"[\d.,]*[1-9][\d.,]*", text):  # zero is the same in any unit
-            word = {"m": "minutes", "h": "hours"}.get(unit, unit)
-            meanings = f"{text} seconds, or {text} {word} like {other!r}"
-            raise SettingsError(f"{name!r} may be {meanings}; rename it to {name}_seconds or {name}_{word}")
+        is_nonzero_number = re.fullmatch(r"[\d.,]*[1-9][\d.,]*", text)
+        if is_nonzero_number:  # zero is the same in any unit
+            unit_name = {"m": "minutes", "h": "hours"}.get(other_unit, other_unit)
+            meanings = f"{text} seconds, or {text} {unit_name} like {other!r}"
+            raise SettingsError(f"{name!r} may be {meanings}; rename it to {name}_seconds or {name}_{unit_name}")
 
 
 def find_nested_column(row: Mapping[str, Any]) -> str | None:
@@ -348,7 +352,11 @@ def is_label_table(names: Iterable[str]) -> bool:
 def _find_path_column(
     by_role: Mapping[str, list[str]], row: Mapping[str, Any], fields: Sequence[str], *, has_root: bool
 ) -> str:
-    """Return the column that identifies the videos, or ""."""
+    """Return the column that identifies the videos, or "".
+
+    `by_role` is {role: columns}, `row` is the table's first row, and `fields` are the columns that a `video_root`
+    pattern names.
+    """
     role = _choose_path_role(by_role, has_root=has_root)
     texts = {name: cell_text(row[name]) for name in by_role.get(role, []) if not isinstance(row[name], (list, dict))}
     if not texts or role == "id":  # recognize a column such as `name` or `Datei` by its values
@@ -454,7 +462,8 @@ def unpack_ranges(rows: Iterator[TableRow], warn: Callable[[str], None]) -> Iter
     if first is None:
         return rows
     rows = chain([first], rows)
-    if any(column_role(name) in ("start", "end", "offset") for name in first.cells):
+    has_time_columns = any(column_role(name) in ("start", "end", "offset") for name in first.cells)
+    if has_time_columns:
         return rows
     # Read ahead to the first non-empty cell of each candidate column, which shows whether the column lists ranges.
     undecided = [name for name in first.cells if column_words(name) & PACKED_COLUMN_WORDS]

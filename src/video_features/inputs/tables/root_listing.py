@@ -69,7 +69,11 @@ class RootListing:
         return _get_stem(path) in self._plain or _get_stem(path) in self._packed
 
     def _find(self, name: str, keys: Sequence[Hashable]) -> list[str]:
-        """Return the files that match `name`. Archives are searched only if no unpacked file matches."""
+        """Return the files that match `name`. Archives are searched only if no unpacked file matches.
+
+        `keys` are the stems or (ID, start, end) tuples to look up. `_plain` indexes the unpacked files by these keys,
+        and `_packed` the members of archives.
+        """
         files = self._select(name, _look_up(self._plain, keys))
         if not files:
             any_clip_key = (keys[0], None, None)
@@ -77,6 +81,7 @@ class RootListing:
             if any_clip_key in self._plain:
                 return []
             return self._select(name, _look_up(self._packed, keys))
+        # Warn once if an archive has a different file of this name. Only archives that are cheap to list are checked.
         if len(files) == 1 and not self._has_reported_conflict:
             members = self._select(name, _look_up(self._cheaply_packed, keys))
             self._warn_if_member_differs(name, files[0], members)
@@ -151,6 +156,7 @@ class RootListing:
         if any(Path(path).is_relative_to(self._root) for path in present):
             # Other paths of the table exist under the root, so its folders are reliable: do not replace a missing
             # cam1/a.mp4 with cam2/a.mp4.
+            # A move is foreign if the path and the file share only their last components.
             moves = [move for move in moves if not (move.is_foreign and move.is_relative)]
         present_outside_root = [path for path in present if not path.startswith(prefix)]
         moves = _drop_contested_moves(moves, present_outside_root)
@@ -178,6 +184,7 @@ class RootListing:
             if tail is not None and tail in files:  # prefer root/a.mp4 to root/other/a.mp4
                 files = [tail]
             if len(files) == 1:
+                # The table gave a relative path if the root was prepended, unless the rest is a path like C:/a.mp4.
                 is_relative = name != path and not PureWindowsPath(name).anchor
                 moves.append(_Move(path, files[0], matches[name].is_foreign, is_relative))
         return moves
@@ -256,7 +263,7 @@ def _group_by_key(files: Iterable[str]) -> FilesByKey:
                 key = (video_id, *map(float, times))
                 by_key[key].append(file)
         if match := KINETICS_NAME.fullmatch(stem):
-            by_key[match[1], None, None].append(file)
+            by_key[match[1], None, None].append(file)  # for look-ups by ID alone, without times
     return dict(by_key)
 
 

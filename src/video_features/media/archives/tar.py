@@ -40,6 +40,7 @@ class TarReader(ArchiveReader):
             self.is_sequential = True
 
     def iter_members(self) -> Iterator[Member]:
+        """Yield the archive's files and links. Raises if the archive is truncated or continues after its end."""
         archive: Any = tarfile.TarFile(fileobj=self._file, tarinfo=_StrictHeader, encoding="utf-8")
         for count, header in enumerate(iter(archive.next, None), 1):
             archive.members.clear()  # tarfile would keep every header
@@ -51,10 +52,11 @@ class TarReader(ArchiveReader):
             elif header.issparse():
                 yield Member(header.name, 0, 0, problem="a sparse file")
             elif header.isreg():
+                # A sequential archive is compressed, so its offsets cannot be compared with the size of the file.
                 if not self.is_sequential and header.offset_data + header.size > self._size:
                     raise EOFError(f"it ends within {header.name}")
                 is_downloaded = self._is_remote and header.size <= MAX_DOWNLOADED_BYTES
-                is_in_place = not self.is_sequential and not is_downloaded
+                is_in_place = not self.is_sequential and not is_downloaded  # read without a temporary copy
                 yield Member(header.name, header.size, header.offset_data, is_in_place)
         padding = self._file.read(MAX_PADDING_BYTES)  # this also verifies the checksum of a compressed stream
         if HEADER_SIGNATURE in padding or len(padding) == MAX_PADDING_BYTES:

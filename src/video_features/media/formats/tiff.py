@@ -35,7 +35,9 @@ class TiffStack(Animation):
         seconds = SINGLE_IMAGE_SECONDS if len(pages) < 2 else 1 / require_fps(fps, identity.location, self.kind)
         description = _read_description(file, identity.location)
         _check_imagej_stack(description, len(pages), identity.location)
-        super().__init__(file, PIL.Image.open, [seconds] * max(1, len(pages)), identity, segment, pages)
+        frame_durations = [seconds] * max(1, len(pages))
+        super().__init__(file, PIL.Image.open, frame_durations, identity, segment, pages)
+        # Microscopy stacks declare their number of time points, as `frames=N` (ImageJ) or `SizeT="N"` (OME).
         match = TIME_POINTS.search(description)
         time_points = int(match[1] or match[2]) if match else 0
         if 1 < time_points < len(pages):

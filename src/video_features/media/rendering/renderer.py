@@ -113,7 +113,7 @@ class Renderer:
 def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
     """Tone-map full-range HDR RGB, uint8 or uint16 (H, W, 3). Unknown primaries count as BT.2020."""
     white = WHITE_NITS[curve]
-    to_linear = _nits(tags.transfer, np.iinfo(pixels.dtype).max) / white
+    to_linear = _nits(tags.transfer, np.iinfo(pixels.dtype).max) / white  # lookup table; 1 is SDR white
     to_bt709 = np.asarray(TO_BT709.get(tags.primaries, TO_BT709[BT2020]), np.float32)
     compress = {"mobius": _mobius, "hable": _hable}[curve]
     rgb = np.empty(pixels.shape, np.uint8)

@@ -66,7 +66,7 @@ class FrameReader:
                         self._source.warnings.add("some frames are damaged, and are kept as the decoder repaired them")
                     has_frames = True
                     yield frame
-        if not has_frames:
+        if not has_frames:  # seeking is impossible or found no frame, so decode in order
             yield from self._continue_sequential_pass()
 
     def _continue_sequential_pass(self) -> Iterator[Frame]:
@@ -94,7 +94,7 @@ class AudioReader:
         self.track = track
         self.rate = track.rate
         self._layout = _name_layout(track.layout, track.channels)
-        self.end: int | None = None
+        self.end: int | None = None  # the index after the last sample, once decoding has reached it
         self._can_seek = track.container.format in SEEKABLE_AUDIO_FORMATS
         self._chunks: Generator[Any, None, None] | None = None
         self._buffer: deque[tuple[int, Waveform]] = deque()  # (index of the first sample, samples)
@@ -108,12 +108,14 @@ class AudioReader:
         Raises:
             MediaError: The range cannot be decoded.
         """
+        # The samples [self._first, self._stop) are buffered. `self.end` is None until decoding reaches the end.
         is_far_ahead = self._can_seek and self.end is None and first - self._stop > MIN_SEEK_SECONDS * self.rate
         if self._chunks is None or first < self._first or is_far_ahead:
             self._restart(first)
         while self._stop < stop and self._decode_chunk():
             self._drop_before(first - HISTORY_SECONDS * self.rate)
         waveform = np.zeros((stop - first, self.track.channels), np.float32)
+        # Copy the part of each buffered chunk that overlaps the range.
         for start, samples in self._buffer:
             since, until = max(first, start), min(stop, start + len(samples))
             if since < until:
@@ -133,7 +135,7 @@ class AudioReader:
         self._chunks = self._decode_from(Fraction(first, self.rate))
 
     def _decode_from(self, seconds: Fraction) -> Generator[Any, None, None]:
-        """Yield audio chunks that start at or before `seconds`. If decoding fails, the last item is a MediaError."""
+        """Yield audio chunks, beginning at or before `seconds`. If decoding fails, the last item is a MediaError."""
         seconds = min(seconds, self.track.end_seconds or seconds)
         target = seconds - PREROLL_SECONDS
         if self._can_seek and target > self.track.start_seconds:
@@ -146,7 +148,7 @@ class AudioReader:
                 chunks = decode_track(reopened)
                 chunk = next(chunks, None)
                 if isinstance(chunk, AudioChunk) and chunk.seconds <= seconds:
-                    self._first = math.floor(seconds * self.rate)
+                    self._first = math.floor(seconds * self.rate)  # the first sample that may be read
                     yield chunk
                     yield from chunks
                     return

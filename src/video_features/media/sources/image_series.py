@@ -64,11 +64,13 @@ def compile_template(template: str) -> re.Pattern[str]:
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
     """Detect image names that belong to several videos, such as img_001.jpg and flow_001.jpg.
 
+    A series is a set of names that differ only in the frame number. Its template is a pattern such as img_%03d.jpg.
     Returns the templates of the series whose frame numbers overlap, longest series first, or [] for a single video.
     """
-    samples = find_samples(names)
-    if samples and not all(map(SECOND_AND_FRAME.fullmatch, samples)):
-        return samples
+    # Each WebDataset sample (KEY.000.jpg, KEY.001.jpg) is a video, unless the names may mean SECOND.FRAME.
+    webdataset_templates = find_samples(names)
+    if webdataset_templates and not all(map(SECOND_AND_FRAME.fullmatch, webdataset_templates)):
+        return webdataset_templates
     series = [candidate for candidate in _iter_series(names) if len(candidate.numbers) > 1]
     num_in_series = sum(len(candidate.numbers) for candidate in series)
     if num_in_series < len(names) / 2:  # names such as hashes form a few series by chance
@@ -86,19 +88,19 @@ def find_samples(names: Sequence[str]) -> list[str]:
 
     Timestamps such as `12.250.jpg` look similar, but only a sample's frames are numbered consecutively from 0 or 1.
     """
-    numbers = defaultdict[tuple[str, str], list[str]](list)
+    numbers_by_sample = defaultdict[tuple[str, str], list[str]](list)
     for match in filter(None, map(SAMPLE_FRAME.fullmatch, names)):
-        numbers[match["prefix"], match["suffix"]].append(match["number"])
+        numbers_by_sample[match["prefix"], match["suffix"]].append(match["number"])
     templates = []
-    for (prefix, suffix), digits in sorted(numbers.items()):
-        first, last = min(map(int, digits)), max(map(int, digits))
-        width = min(map(len, digits))
-        is_consecutive = first <= 1 and last - first + 1 == len(digits)
-        has_all_decimals = len(digits) == 10**width and prefix.endswith(".")  # 1.0 to 1.9, at 10 fps
+    for (prefix, suffix), frame_numbers in sorted(numbers_by_sample.items()):
+        first, last = min(map(int, frame_numbers)), max(map(int, frame_numbers))
+        width = min(map(len, frame_numbers))
+        is_consecutive = first <= 1 and last - first + 1 == len(frame_numbers)
+        has_all_decimals = len(frame_numbers) == 10**width and prefix.endswith(".")  # 1.0 to 1.9, at 10 fps
         is_timecode = width <= 2 and DATE_OR_TIME.search(prefix)  # 00-00-01.24
         if not is_consecutive or has_all_decimals or is_timecode:
-            return []
-        if len(digits) > 1:
+            return []  # these are not WebDataset names
+        if len(frame_numbers) > 1:
             templates.append(_format_template(prefix, width, suffix))
     return templates[:MAX_LISTED_SAMPLES] if len(templates) > 1 else []
 
@@ -126,7 +128,9 @@ def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
             continue
         by_affixes = defaultdict[tuple[str, str], list[str]](list)
         for parts in similar:
-            by_affixes["".join(parts[:position]), "".join(parts[position + 1 :])].append(parts[position])
+            before_number = "".join(parts[:position])
+            after_number = "".join(parts[position + 1 :])
+            by_affixes[before_number, after_number].append(parts[position])
         for (prefix, suffix), numbers in by_affixes.items():
             width = min(map(len, numbers))
             yield _Series(prefix, _format_template(prefix, width, suffix), set(map(int, numbers)))
@@ -138,6 +142,7 @@ def _find_frame_number(names: list[list[str]]) -> int | None:
     One other number may vary between the names, if it looks like a camera number. Returns None if there is no frame
     number, as in timestamps such as `12-59-58.jpg`.
     """
+    # The numbers are at the odd positions. Collect each number's distinct values, and its length if it varies.
     values = {position: {parts[position] for parts in names} for position in range(1, len(names[0]), 2)}
     digits = {position: max(map(len, numbers)) for position, numbers in values.items() if len(numbers) > 1}
     varying = sorted(digits, key=lambda position: (digits[position], len(values[position])))
@@ -169,7 +174,8 @@ def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
     if median_low(steps) == 1:  # consecutive numbers count frames
         return False
     is_regular = max(steps) - min(steps) <= 1  # 01_333, 01_667, 02_000
-    has_label = names[0][major - 1][-1:].isalpha()  # as in cam1
+    text_before_major = names[0][major - 1]
+    has_label = text_before_major[-1:].isalpha()  # as in cam1
     return (is_regular and not has_label) or _is_in_match(POSSIBLE_TIME, names[0], major)
 
 

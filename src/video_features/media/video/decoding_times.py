@@ -56,16 +56,16 @@ class DecodingTimes:
             self._packets.append(_Packet(0 if previous is None else previous.number + 1, pts, dts))
 
     def take_time(self, pts: int | None, dts: int | None) -> int | None:
-        """Return the corrected time of the next decoded frame in ticks, or None to keep FFmpeg's timestamps.
+        """Return the corrected time of the next decoded frame in time base units, or None to keep FFmpeg's time.
 
         Args:
             pts: The PTS of the packet that held the frame.
             dts: The DTS of the packet after which the decoder returned the frame. None at the end of the stream.
         """
         ticks = None
-        if self._may_be_packed:
+        if self._may_be_packed:  # DivX and Xvid may put two frames in one packet
             ticks = self._take_packed_time(pts, dts)
-        elif self._follows_packets:
+        elif self._follows_packets:  # frames take the packets' times in decoding order
             packet = self._take_packet(pts, dts)
             if packet is not None:
                 ticks = packet.dts if self.uses_dts else packet.pts
@@ -87,8 +87,8 @@ class DecodingTimes:
         The decoder's output lags by a constant number of packets, so count back from the packet that was decoded last.
         Counting frames from the start would go wrong after a packet that yields no frame.
         """
-        latest = self._find_by_dts(dts)
-        if latest is None and not self._is_recording:
+        last_decoded = self._find_by_dts(dts)
+        if last_decoded is None and not self._is_recording:
             # The decoder has passed the last recorded packet, so stop correcting. Stopping as soon as recording ends
             # would make the times depend on the number of decoder threads, each of which delays the output.
             self._follows_packets = False
@@ -98,10 +98,11 @@ class DecodingTimes:
             number = next((packet.number for packet in self._packets if packet.pts == pts), None)
             if number is None:
                 return None
-            if latest is not None:
-                self._delay = latest.number - number
-        elif latest is not None and self._delay is not None:
-            number = latest.number - self._delay
+            if last_decoded is not None:
+                self._delay = last_decoded.number - number
+        elif last_decoded is not None and self._delay is not None:
+            number = last_decoded.number - self._delay
+            # Interlaced video may store each of a frame's two fields in its own packet.
             self._packets_per_frame = 2 if number - self._last_number == 2 else 1
         else:  # the delay cannot be applied, as at the end of the stream
             number = self._last_number + self._packets_per_frame

@@ -61,9 +61,10 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
     digest = hasher.hash_model(model)
     constants = hasher.list_graph_constants()
     containers = list(hasher.containers.values())
-    if digest in _states_after_runs:
+    if digest in _states_after_runs:  # only a run has changed the model, so keep its identity from before that run
         digest, identity = _states_after_runs[digest]
     else:
+        # Hash again with file paths ignored, so that the model is still recognized after its files have moved.
         pathless = hasher.restart(create_class_rule(model) if isinstance(model, type) else ignore_all_paths)
         digest_without_paths = pathless.hash_model(model)
         identity = ModelIdentity(
@@ -76,7 +77,8 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         containers=containers,
         constants=hash_object(constants)[:16] if constants else "",
         signatures={},
-        rehash=partial(hasher.restart().rehash, model) if isinstance(model, type) else None,  # a module is copied
+        # A run cannot change the user's `nn.Module`, which is copied, so only a class needs rehashing.
+        rehash=partial(hasher.restart().rehash, model) if isinstance(model, type) else None,
     )
 
 
@@ -89,22 +91,28 @@ def ignoring_changes(feature: CustomFeature) -> Iterator[None]:
     """
     rehash = feature.identity.rehash
     assert rehash is not None
-    before = rehash()
-    original = _states_after_runs[before][0] if before in _states_after_runs else before
-    is_own_change = original == feature.digest
+    digest_before = rehash()
+    # If an earlier run left the model in this state, look up the digest that the model had before that run.
+    original_digest = _states_after_runs[digest_before][0] if digest_before in _states_after_runs else digest_before
+    is_untouched_by_user = original_digest == feature.digest
     try:
         yield
     except GeneratorExit:  # a lazy run was abandoned, perhaps long ago, so the user may have changed the model since
-        is_own_change = False
+        is_untouched_by_user = False
         raise
     finally:
-        after = rehash() if is_own_change else before
-        if after and after != before:
-            _states_after_runs[after] = feature.digest, replace(feature.identity, containers=[], rehash=None)
+        digest_after = rehash() if is_untouched_by_user else digest_before
+        # The digest is "" if the new state cannot be hashed.
+        if digest_after and digest_after != digest_before:
+            _states_after_runs[digest_after] = feature.digest, replace(feature.identity, containers=[], rehash=None)
 
 
 def list_module_parts(model: Any) -> dict[str, object]:
-    """Return a module's tensors and attributes by name. All attributes of a library's layer form a single part."""
+    """Split a module into named parts that are hashed separately, so that an error can say which part has changed.
+
+    Each tensor is a part, and so is each attribute of the root module or of a user's layer. All attributes of a
+    library's layer form a single part.
+    """
     import torch
 
     parts: dict[str, object] = dict(model.state_dict(keep_vars=True))
@@ -156,13 +164,15 @@ class _ObjectHasher:
         return hash_object(digests)[:16] if digests else ""
 
     def hash(self, value: Any) -> bytes:
+        """Return the SHA-256 digest of a value and, recursively, of everything that it refers to."""
         if self._path_rule is not None and isinstance(value, str | PurePath):
-            value = self._path_rule(value)
+            value = self._path_rule(value)  # mask file paths that must not affect the digest
         if isinstance(value, SCALAR_TYPES):
             return hashlib.sha256(repr(value).encode()).digest()
         if isinstance(value, FunctionType) and is_our_decorated_function(value):
             return self._hash_decorated_function(value)
         if id(value) not in self._seen:
+            # `CYCLE` is a placeholder digest for references back to `value`. Storing `value` keeps its ID unique.
             self._seen[id(value)] = value, CYCLE
             digest = hashlib.sha256()
             for part in self._list_parts(value):
@@ -232,6 +242,7 @@ class _ObjectHasher:
             if not name.startswith("__") or inspect.isfunction(item)
         }
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
+            # The digest must not change when a release adds a field to our base class.
             # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.
             stable = make_stable_dataclass(cls)
             self._seen[id(stable)] = stable, CYCLE  # the new methods refer to `stable`, as the originals refer to `cls`
@@ -271,6 +282,10 @@ def _list_function_parts(
 
     A library function is hashed by its name and closure. A user's function is hashed by its code, defaults and closure,
     and by the globals and modules that it uses.
+
+    Args:
+        read: Returns the entries of a closure cell or a dict, as they were before any forward pass.
+        hash_files: Returns the digests of a module's source files, given the module's name.
     """
     captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
@@ -333,9 +348,10 @@ def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
 
     `reduced` is a tuple (constructor, arguments, state, …), in which the state is optional, or the name of a global.
     """
-    if isinstance(value, Extractor) and value.vf_loader is not None:
+    if isinstance(value, Extractor) and value.vf_loader is not None:  # an extractor from `load`
         restore, (feature, pickled_settings, *_) = reduced  # further arguments do not affect the extractor's values
         reduced = (restore, (feature, pickled_settings))
+    # `read` returns the attributes from before any forward pass. If there were none, pickle would have saved no state.
     attributes = getattr(value, "__dict__", None)
     was_empty_before_passes = isinstance(attributes, dict) and not read(attributes)
     if was_empty_before_passes and attributes and _has_state(reduced, attributes):

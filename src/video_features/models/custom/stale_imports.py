@@ -31,6 +31,7 @@ def runs_older_code(name: str, file: Path) -> bool:
             current = compile(file.read_bytes(), loader.path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError):  # the file compiled when it was imported, so it has changed
         return True
+    # Compare with the `.pyc` file, which also covers module-level code, and then with the functions in memory.
     cached = _read_cached_bytecode(module)
     if cached is not None and _without_positions(cached) != _without_positions(current):
         return True

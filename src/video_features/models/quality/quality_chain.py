@@ -167,7 +167,7 @@ class QualityChain:
 
     def _take_finished(self) -> list[TimedEmbedding]:
         """Return the time steps that no later frame or audio can change, and drop the frames no longer needed."""
-        self._wait(max_running=1)
+        self._wait(max_running=1)  # frames are measured in background threads
         # A frame is finished when the `CONTEXT_FRAMES` frames after it are measured, and its audio has arrived.
         stop = len(self._frames) - len(self._running) - CONTEXT_FRAMES
         while stop > self._num_returned and self._sampler.awaits_audio(self._frames[stop - 1].steps[-1].end_seconds):
@@ -208,11 +208,13 @@ class QualityChain:
 
         A frame's motion is the mean of its motion from the previous frame and its motion to the next frame.
         """
+        # `pairs[i]` is the motion between frames i - 1 and i, or None if these frames cannot be compared.
         pairs = [None, *_iter_motion_rates(self._frames[: stop + CONTEXT_FRAMES]), None]
         for index in range(self._num_returned, stop):
             frame = self._frames[index]
             assert frame.appearance is not None
             rates = [pair for pair in pairs[index : index + 2] if pair is not None]
+            # A frame that is displayed for a long time, such as a slide, counts as frozen.
             is_still = len(frame.steps) > MAX_PAIR_SECONDS * STEPS_PER_SECOND
             if is_still:
                 camera, objects, frozen = 0.0, 0.0, 1.0

@@ -180,7 +180,11 @@ class ShardIndex:
 
     @classmethod
     def from_text(cls, text: str) -> ShardIndex:
-        """Raises NewerIndexError, or KeyError, TypeError, ValueError or AttributeError if the text is damaged."""
+        """Parse the JSON that `as_text` writes, in which each video's provenance is an index into `made_by`.
+
+        Raises NewerIndexError for a newer format, and KeyError, TypeError, ValueError or AttributeError if the text is
+        damaged.
+        """
         data = json.loads(text)
         if data["version"] > SHARD_INDEX_VERSION:
             raise NewerIndexError("written by a newer version of video_features, which this version cannot read")

@@ -93,12 +93,13 @@ def export_segments(
 
     Raises SettingsError if there is nothing to export in this format, or if a video has two different transcripts.
     """
-    units = _choose_units(format, per)
+    units = _choose_units(format, per)  # what the rows stand for: shots, sentences, words or subtitle cues
     features = list(dict.fromkeys(unit.feature for unit in units))
     outputs = [output for output in outputs if output.feature in features]
     if not outputs:
         raise _nothing_to_export_error(format, per, features)
     _check_single_transcripts(outputs)
+    # The videos' current and former paths help to recognize the files of a previous export, which may be replaced.
     sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
     folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, sources=sources))
     if format in TABLE_FORMATS:
@@ -134,12 +135,17 @@ def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> 
         return TIMELINE_TITLES[format] in storage.read(name, TITLE_BYTES)
     columns = next(unit.columns for unit in UNITS.values() if unit.name == stem)
     first_row = peek_table(storage, name)
-    if not first_row:
+    if not first_row:  # compare with the empty table that an export would write
         return storage.read(name, TITLE_BYTES) == render_segments([], format, columns)
     return list(first_row) == [*SEGMENT_COLUMNS, *columns] and first_row["path"] in (None, *sources)
 
 
 def _choose_units(format: str, per: str | None) -> list[_Unit]:
+    """Return what the exported rows stand for: shots, sentences, words or subtitle cues.
+
+    `per` is the user's choice. By default, tables get shots, sentences and words, subtitles get cues, and timelines get
+    shots.
+    """
     if per is None and format in TABLE_FORMATS:
         return list(UNITS.values())
     if per is None:
@@ -171,12 +177,14 @@ def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
 def _write_tables(
     outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: GuardedFolder
 ) -> Iterator[Outcome]:
-    errors: dict[SavedOutput, VideoFeaturesError] = {}
+    """Write one table of all videos for each unit (shots, sentences or words), then yield each output's outcome."""
+    errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
     files: dict[str, list[Location]] = {}  # by feature
     for unit in units:
         name = f"{unit.name}.{format}"
-        groups = _group_by((output for output in outputs if output.feature == unit.feature), get_file_key).values()
-        rows = (row for group in groups for row in _load_rows(group, unit, errors))
+        unit_outputs = (output for output in outputs if output.feature == unit.feature)
+        outputs_per_video = _group_by(unit_outputs, get_file_key).values()
+        rows = (row for group in outputs_per_video for row in _load_rows(group, unit, errors))
         with folder.write(name) as temporary:
             write_segments(rows, temporary, unit.columns, format=format)
         files.setdefault(unit.feature, []).append(folder.storage.location(name))
@@ -186,8 +194,9 @@ def _write_tables(
 def _write_video_files(
     outputs: Sequence[SavedOutput], unit: _Unit, format: str, storage: Storage, write: Callable[[str, bytes], None]
 ) -> Iterator[Outcome]:
+    """Write separate subtitle or timeline files for each video, and yield each output's outcome."""
     for name, group in _group_by(outputs, lambda output: output.name).items():
-        errors: dict[SavedOutput, VideoFeaturesError] = {}
+        errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
         rows = _load_rows(group, unit, errors)
         files: dict[str, bytes] = {}
         try:

@@ -186,7 +186,7 @@ def normalize_format(name: str) -> str:
     for candidate in (name, SAVE_PREFIX + name, SAVE_PREFIX + FORMAT_ALIASES.get(name, name)):
         if candidate in list_format_names():
             return candidate
-    if name.startswith(SAVE_PREFIX):  # suggest names in the spelling that was used
+    if name.startswith(SAVE_PREFIX):  # raise an error whose suggestions also start with `save_`
         check_format(name)
     if name in SUBTITLE_FORMATS:
         raise SettingsError(
@@ -212,6 +212,7 @@ def find_format(on_extraction: str) -> Format | DatasetFormat:
     if is_shadowing_builtin:
         warn_shadowed_builtin("format", name, module)
     format = _import_format(module, name)
+    # A format with one file per video is missing from this list if a plug-in has taken its suffix.
     if isinstance(format, BundleFormat) and format not in list_array_formats():
         cause = Message("{on_extraction}: an installed plug-in also writes {} files", format.suffix, on_extraction=name)
         raise SettingsError(cause, hints=["use its format, or uninstall it"])
@@ -225,12 +226,14 @@ def list_array_formats() -> list[Format]:
     """
     formats = []
     for module, name in _get_readable_formats().items():
+        # Built-in dataset formats, such as Parquet, hold many videos per file, and need not be imported.
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:
             continue
         with log_and_ignore(SettingsError, log, "Skipping the format %s", name):
             format = _import_format(module, name)
             if isinstance(format, Format):
                 formats.append(format)
+    # A `BundleFormat` writes all arrays of a video to one file. A per-array format with the same suffix displaces it.
     taken = {format.suffix for format in formats if not isinstance(format, BundleFormat)}
     formats = [format for format in formats if not isinstance(format, BundleFormat) or format.suffix not in taken]
     return sorted(formats, key=lambda format: format.suffix)

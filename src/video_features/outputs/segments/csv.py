@@ -34,6 +34,7 @@ ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", r
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    """Write a segment table as CSV. Text that looks like a number is escaped, except in column names, paths and IDs."""
     text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")  # file names need not be UTF-8
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(_format_cell(name, is_name=True) for name in header.types)
@@ -41,13 +42,13 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
         # The first three items are the path and the times.
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
         times = (_format_seconds(seconds, row.fps) for seconds in (start, end))
-        spellings = row.get_spellings()
+        spellings = row.get_spellings()  # the original text of unchanged cells, such as `0.10`
         line = [_format_cell(path, is_name=True), *times]
         for name, value in cells:
             is_id = name == "id" and not is_missing(value)
             line.append(spellings.get(name) or _format_cell(value, is_name=is_id))
         writer.writerow(line)
-    text.detach()
+    text.detach()  # flush, and leave `file` open
 
 
 def is_escaped(cell: str) -> bool:

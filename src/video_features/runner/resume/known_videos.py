@@ -141,8 +141,10 @@ class KnownVideos:
         Returns None if the path also has outputs named `a`. With `only_if_changed`, only the outputs of a file that has
         since been replaced count.
         """
+        # Only for a local file whose name is not fixed by an ID or `input_root`, and that has no fallback names yet.
         if not task.is_local or task.video.id is not None or task.spare_names or self._run.input_root is not None:
             return None
+        # The files that outputs have recorded at this path, except for videos that have since moved away.
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
         if only_if_changed:
             sources = [source for source in sources if source.verified_state is FileState.REPLACED]
@@ -157,9 +159,10 @@ class KnownVideos:
     def find_origin(self, task: Task) -> SavedSource | None:
         """If the task's video was moved or renamed, return the record of its old file. Otherwise return None."""
         fingerprint = task.fingerprint
+        # A cheap test first: a moved video has the same digest of sampled bytes as some video with outputs.
         if not self.list_outputs().listing.lookup.find_sample(fingerprint.sample_digest):
             return None
-        for source in self.list_sources_at(task):
+        for source in self.list_sources_at(task):  # the files that outputs have recorded at the task's path
             if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
                 # Only the letter case has changed. On a case-insensitive file system, the old path still exists.
                 return source
@@ -171,6 +174,7 @@ class KnownVideos:
     def _find_gone_original(self, task: Task) -> SavedSource | None:
         """Return a missing file with the task's content, unless the file was already matched to another moved video."""
         fingerprint = task.fingerprint
+        # The missing files are listed under (SHA-256, modification time), and under (SHA-256, None) for any time.
         gone = self._get_gone_sources(_get_task_key(task))
         if not gone:
             return None
@@ -178,24 +182,28 @@ class KnownVideos:
         for key in ((fingerprint.sha256, fingerprint.modified_ns), (fingerprint.sha256, None)):
             candidates = gone.get(key, [])
             while candidates and candidates[-1] in self._moved:
-                candidates.pop()
+                candidates.pop()  # in place, so that later calls need not skip this file again
             if candidates:
                 return candidates[-1]
         return None
 
     def list_former_names(self, task: Task, origin: SavedSource | None, model_label: str) -> list[str]:
-        """Return the output names that a video had before it was renamed, but not the names of its copies."""
+        """Return the output names that a video had before it was renamed, but not the names of its copies.
+
+        `origin` is the video's old file, as `find_origin` returns it. Only outputs of the model `model_label` count.
+        """
         identity = task.fingerprint.identity
         # A table may list one file under several IDs, so outputs with another name may belong to another row.
         if task.video.id not in (None, identity.name):
             return []
-        sources = self._list_sources_with_sample(_get_task_key(task))
+        sources = self._list_sources_with_sample(_get_task_key(task))  # saved videos that may have the same content
         paths: set[str] = set()
         for source in sources:
             if source.path == identity.address:  # a run of another model may have recorded the move
                 paths.update(source.metadata.known_paths)
         if origin is not None:
             paths.update(origin.metadata.known_paths)
+        # A file that still exists is a copy, not a former location of this video.
         former = [source for source in reversed(sources) if source.metadata.path in paths and source.is_gone]
         return [output.name for source in former for output in source.outputs if output.model_label == model_label]
 

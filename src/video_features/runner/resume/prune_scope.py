@@ -117,10 +117,11 @@ class PruneScope:
         try:
             for root in self._roots:
                 # Walk twice: a single walk misses a file that is moved into a folder that was already visited.
-                first, second = (_measure_files(root, self._run.output_path) for _ in range(2))
-                for path, size in first.items() | second.items():
+                first_walk, second_walk = (_measure_files(root, self._run.output_path) for _ in range(2))
+                for path, size in first_walk.items() | second_walk.items():
                     by_size[size].append(str(path))
-                for path in without_later_parts(list(first | second)):
+                # Add the members of archives. A split archive is opened through its first part.
+                for path in without_later_parts(list(first_walk | second_walk)):
                     if may_hold_videos(path) and not path.is_dir():
                         for member, size in _measure_members(path).items():
                             by_size[size].append(member)
@@ -132,13 +133,14 @@ class PruneScope:
 
     def _is_unmounted(self, root: Path, path: Path) -> bool:
         """Return whether a missing file was in a folder that is now empty, like the mount point of a disk."""
+        # The file's nearest ancestor that still exists.
         folder = next((parent for parent in path.parents if os.path.lexists(parent)), root)
         num_videos = self._videos_by_folder[folder]
         is_large = num_videos >= MIN_VIDEOS_ON_A_DISK or num_videos > self._videos_by_folder[root] / 2
         may_be_mount_point = is_large or folder == root
         if not may_be_mount_point or not _is_empty(folder):
             return False
-        if folder not in self._unmounted:
+        if folder not in self._unmounted:  # warn once per folder
             self._unmounted.add(folder)
             log.warning(
                 "%s: is empty, like the mount point of a disk, so the outputs of its %s are kept; if they were "
@@ -173,17 +175,20 @@ class PruneScope:
     def _find_former_roots(self, root: PathParts) -> dict[PathParts, bool]:
         """Return the folders from which videos have moved into `root` while keeping their relative paths.
 
+        For example, a video that has moved from /old/day1/a.mp4 to ROOT/day1/a.mp4 gives the former root /old.
+
         Each folder maps to True if it has moved as a whole: it no longer exists, and most of its videos are in `root`.
         """
         moved: Counter[PathParts] = Counter()  # the number of videos, by former folder
         folder_paths: dict[PathParts, str] = {}
         for video in self._videos:
             relative_parts = _strip_prefix(tuple(split_path(video.path)), root)
-            if not relative_parts or video.is_missing:
+            if not relative_parts or video.is_missing:  # the video is not in `root` now
                 continue
             for path in video.former_paths:
                 parts = tuple(split_path(path))
-                if parts[-len(relative_parts) :] == relative_parts:
+                has_same_relative_path = parts[-len(relative_parts) :] == relative_parts
+                if has_same_relative_path:
                     former_root = parts[: -len(relative_parts)]
                     moved[former_root] += 1
                     folder_paths[former_root] = path[: -len("/".join(relative_parts))]
@@ -219,7 +224,7 @@ def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
 def _measure_members(path: Path) -> dict[str, int]:
     """Return the bytes of each file and each folder of frames in an archive. Raises OSError if any may be missed."""
     location = str(path)
-    if is_plain_table(location):
+    if is_plain_table(location):  # a Parquet file without media
         return {}
     if not is_archive(location):
         raise OSError(errno.ENOTSUP, "an unsupported archive: unpack it, or move it away", location)
@@ -232,9 +237,11 @@ def _measure_members(path: Path) -> dict[str, int]:
         raise OSError(errno.EIO, f"the archive is {archive.damage}", location)
     sizes = defaultdict[str, int](int)
     for member in members:
+        # A nested archive or an unreadable member may hide a video. A link has no content of its own.
         if member.kind == "archive" or (member.problem and member.link is None):
             raise OSError(errno.ENOTSUP, "unpack the archive that holds it, or move it away", str(path / member.name))
         sizes[str(path / member.name)] = member.size
+        # The size of a folder of frames is the sum of its images.
         if member.kind == "image" and not member.is_optional and not is_system_file(member.name):
             sizes[str((path / member.name).parent)] += member.size
     return sizes

@@ -20,15 +20,19 @@ class WaitingCopies:
         self._queues: dict[Hashable, deque[Task]] = {}  # by the key of a task in progress
 
     def hold_back(self, task: Task, held_elsewhere: Iterable[Task]) -> bool:
-        """Queue a task and return True if this or another process is extracting a possibly identical video."""
+        """Queue a task and return True if this or another process is extracting a possibly identical video.
+
+        `held_elsewhere` has the tasks that other processes are working on.
+        """
+        # A task waits at most once, and a video without a content digest cannot be compared.
         if task.index in self._keys or task.fingerprint.sample_digest is None:
             return False
-        key = _get_key(task)
+        key = _get_key(task)  # equal for possibly identical videos
         self._keys[task.index] = key
-        if key not in self._queues:
+        if key not in self._queues:  # this process has no such video in progress
             self._queues[key] = deque()
             original = self._find_similar(task, held_elsewhere)
-            if original is None:
+            if original is None:  # nor has another process, so this task runs and later copies wait for it
                 return False
             self._keys[original.index] = key
         self._queues[key].append(task)

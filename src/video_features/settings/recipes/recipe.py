@@ -123,6 +123,7 @@ def to_absolute_recipe(recipe: str | PathLike[str]) -> str:
 
 @cache
 def _recipe_paths() -> dict[str, Path]:
+    """Return each recipe's YAML file by name. A plug-in's recipe lies next to the module of its entry point."""
     paths = {path.stem: path for path in BUILTIN_RECIPES_FOLDER.glob("*.yaml")}
     for point in importlib.metadata.entry_points(group=ENTRY_POINT_GROUP):
         try:
@@ -175,6 +176,7 @@ def _wrap(text: str) -> str:
 
 
 def _read_recipe(path: Path) -> Recipe:
+    """Parse a recipe's YAML file. All keys other than its features, descriptions and output files are settings."""
     where = f"recipe {path}"
     values = read_config(str(path), where)
     feature = values.pop(FEATURE_KEY, None)
@@ -183,7 +185,7 @@ def _read_recipe(path: Path) -> Recipe:
     names = tuple(map(str, feature)) if isinstance(feature, list) else (str(feature),)
     if "recipe" in values:
         raise SettingsError(f"{where}: a recipe cannot name another recipe")
-    texts = {name: " ".join(str(values.pop(name, None) or "").split()) for name in PROSE_KEYS}
+    texts = {name: " ".join(str(values.pop(name, None) or "").split()) for name in PROSE_KEYS}  # on one line each
     try:
         files = _pop_file_specs(values, names)
     except SettingsError as error:

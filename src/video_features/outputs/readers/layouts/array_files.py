@@ -56,9 +56,10 @@ def load_array_files(
     checksums = (metadata.checksums or {}) if verify else {}
 
     def load(key: str) -> Array | Path | DeferredArray:
+        """Read one array into memory, or return a path or a deferred download to be memory-mapped on access."""
         name = paths.array(key, format)
         checksum = checksums.get(basename(name))
-        can_map = key in metadata.shapes and format.is_npy
+        can_map = key in metadata.shapes and format.is_npy  # `shapes` lists the features, but not the timestamps
         should_map = can_map and (key in mapped_keys or storage.local_path(name) is None)
         if not should_map:
             return read_array(storage, name, format, checksum)

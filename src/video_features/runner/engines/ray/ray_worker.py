@@ -103,6 +103,7 @@ class RayWorker:
             self._processor.load(choose_device(self._config.run.device))
 
     def extract(self, tasks: list[Task]) -> BundleDone:
+        """Extract a bundle of videos, and return their outcomes in order, with the worker's timings and logs."""
         if self._processor is None:  # Ray restarted the worker, which died while it was idle
             self._initialize()
         started_at = time.monotonic()
