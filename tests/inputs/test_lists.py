@@ -384,3 +384,12 @@ def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
     (other,) = extract(Video(video, 0, 0.4, "x"), "timm", output=tmp_path / "out", **settings)
     assert "another segment: expected from 0 s to 0.4 s, found from 0.2 s to 0.52 s" in other.reason
     assert other.reason.startswith(f"{video} [0-0.4 s]: ")
+
+
+@pytest.mark.parametrize("start", ["-2.5", "-00:00:02.5", "-2.5s", "-00:00:02:12"])
+def test_negative_start_is_refused_in_every_notation(start: str, tmp_path: Path) -> None:
+    write_video(tmp_path / "a.mp4", gray_frames(2))
+    table = tmp_path / "list.csv"
+    table.write_text(f"path,start,end,fps\na.mp4,{start},5,24\n")
+    with pytest.raises(SettingsError, match="start"):
+        list(read_list(table))

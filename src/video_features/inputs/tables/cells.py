@@ -131,7 +131,7 @@ def _parse_time_text(text: str, unit: str, fps: Decimal | None, *, commas: bool 
     if fps:
         timecode = parse_cell_timecode(text)
         if timecode is not None:
-            return _timecode_to_seconds(timecode, fps)
+            return sign * _timecode_to_seconds(timecode, fps)
     if WITH_UNITS.fullmatch(text):
         return sign * _parse_time_with_units(text, commas=commas)
     number = sign * _parse_number(text, commas=commas)
