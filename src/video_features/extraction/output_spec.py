@@ -32,7 +32,7 @@ REQUESTED_FPS_TOLERANCE = 1e-3
 
 # The durations of test clips:
 VIDEO_MODEL_SECONDS = 4
-# Below 4 s, because Whisper transcribes longer audio again if its transcript seems to miss speech.
+# The clip for speech is short enough for one pass: from 4 s on, Whisper runs again if it seems to have missed speech.
 SPLIT_AUDIO_SECONDS = 3
 ENCODER_DELAY_SECONDS = 0.1  # a margin that is added to a window of audio
 

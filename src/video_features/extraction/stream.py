@@ -359,13 +359,16 @@ class Stream:
         return Window(self.frames_per_embedding, step, self.window.tail).cycled(frames)
 
     def count_embeddings(self, items: int) -> int:
-        """Return the number of embeddings for this many frames or audio windows. With `join`, it is a lower bound."""
+        """Return the number of embeddings for this many frames or audio windows.
+
+        If the stream has a `join` function, which merges outputs into time steps, the result is only a lower bound.
+        """
         if self.join is not None:  # the time steps depend on the model's outputs
             return min(items, 1)
         # With tail="cycle", this many leftover frames are repeated until they fill one more window.
-        cycled = self.cycled(items)
-        if cycled:
-            items += self.frames_per_embedding - cycled
+        num_leftover = self.cycled(items)
+        if num_leftover:
+            items += self.frames_per_embedding - num_leftover
         # The outputs of each stream are the items of the next, as optical flow is for I3D.
         for stream in self.chain():
             if stream.steps is None:

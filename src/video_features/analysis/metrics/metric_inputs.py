@@ -54,9 +54,10 @@ class ComparedSet:
         return sum(moments.count for group in self.groups for moments in group.moments)
 
     def render_summary(self) -> bytes:
-        """Return the content of a summary file (.npz), which holds the moments of the two halves of the set.
+        """Return the content of a summary file (.npz).
 
-        Its arrays are `count` (2,), `mean` (2, D), `factor` (2, K, D), and the metadata as JSON in `settings`.
+        The set of videos is split into two halves, and the file holds the mean and the covariance of each half.
+        The arrays are `count` (2,), `mean` (2, D), `factor` (2, K, D), and the metadata as JSON in `settings`.
         A factor F encodes the covariance, which is proportional to FᵀF. The shorter factor is padded with zeros.
         """
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]

@@ -28,10 +28,7 @@ NOISE_ULPS = 100
 
 @dataclass(frozen=True)
 class ComputedSteps:
-    """N time steps: arrays (N, …) by key, and their times (N,).
-
-    Attributes:
-    """
+    """N time steps: arrays (N, …) by key, and their times (N,)."""
 
     values: dict[str, Array]
     start_seconds: Array

@@ -72,7 +72,8 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         except MediaError as error:
             yield error
         return
-    # Sparse decoding has failed. If no frame was yielded yet, the caller decodes the video instead.
+    # `log_and_ignore` has caught an error of sparse decoding.
+    # If no frame was yielded yet, the caller decodes the video instead.
     if wants_keyframes:
         track.container.warnings.add(
             f"keyframes: all frames from {format_seconds(end or track.start_seconds)} on are decoded, "

@@ -1,7 +1,7 @@
 """Keeps the digest of a user's model from changing when a new release adds a field to one of our dataclasses.
 
 The digest includes our dataclasses in two ways. A user's class holds instances, such as an `ImageTransform`. It also
-has subclasses, such as its `Settings`, whose generated methods name every inherited field.
+has nested classes that inherit from ours, such as `Settings`. Their generated methods name every inherited field.
 
 `stable_fields.json` lists the fields that are always hashed, and must never be extended. Any newer field is hashed only
 if the user has declared it, or has given it a value other than its default.

@@ -196,10 +196,10 @@ class Packer:
         videos = [*shard_videos, *new_videos]
         with_rows = [video for video in videos if video.listed.num_steps]
         # After a change of the settings, a folder of Parquet files may hold several tables. Continue the latest table.
-        with_rows = [video for video in with_rows if video.entry.schema == with_rows[-1].entry.schema]
-        schema = self._find_common_schema(with_rows) if with_rows else self._read_schema(videos[0])
+        in_latest_table = [video for video in with_rows if video.entry.schema == with_rows[-1].entry.schema]
+        schema = self._find_common_schema(in_latest_table) if in_latest_table else self._read_schema(videos[0])
         for video in shard_videos:
-            is_in_table = video in with_rows or not video.listed.num_steps
+            is_in_table = video in in_latest_table or not video.listed.num_steps
             if is_in_table and self._read_schema(video) != schema:
                 self._cast_shard(video.file, schema)
         return schema

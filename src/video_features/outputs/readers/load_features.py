@@ -163,6 +163,7 @@ def _select_outputs(
         return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
     match = index.match(video)
     # In a foreign match, only the ends of the paths agree, as for a path from another machine.
+    # Such a match is used, with a warning, only if it leads to a single file.
     if match.is_foreign and len({saved_video.file_key for saved_video in match.videos}) == 1:
         index.match_paths([video])  # warns that the video was found in another folder
     videos = []

@@ -463,7 +463,8 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
     """Add a source's outputs to `video`, in place.
 
     If the video has moved, each output is replaced by a copy with the current path, which inherits the output's entry
-    in `positions`. An output that was extracted again after the move goes to `video.former_outputs`.
+    in `positions` (its place in the folder's listing). If the video was extracted again after the move, the superseded
+    output goes to `video.former_outputs`.
     """
     # Outputs are of the same kind if their feature, settings, weights and file format are equal.
     recomputed_kinds = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
