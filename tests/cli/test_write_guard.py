@@ -49,7 +49,7 @@ OTHER_DESTINATIONS = {("config", "output"), ("demo", "output"), ("extract", "out
 # The text parameters that name nothing to write to. `target` of `push` is a repository, which keeps its history.
 NOT_DESTINATIONS = {
     "models": "feature containing",
-    "search": "folder text image like said queries feature",
+    "search": "folder text image like said queries feature key",
     "embed-text": "feature texts model_name weights modality truncate_dim queries",
     "table": "folder segments where text feature duplicates video_root",
     "classify": "folder labels background group feature classifier key label_column video_root",
