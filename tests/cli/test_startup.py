@@ -34,7 +34,7 @@ def test_package_and_help_import_no_model_libraries() -> None:
     assert "video_features" in package and not package & {*HEAVY, "numpy"}
     for command in (("-m", "video_features"), (MAIN,)):
         packages = imported(*command, "--help")
-        assert "click" in packages and not packages & HEAVY
+        assert "click" in packages and not packages & {*HEAVY, "av"}
 
 
 @pytest.mark.slow

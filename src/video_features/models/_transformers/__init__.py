@@ -1,9 +1,13 @@
 """Code shared by the families that load models from Hugging Face transformers."""
 
-from typing import NamedTuple
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import SettingsError
-from ...extraction.layers.selection import TokenLayout
+
+if TYPE_CHECKING:  # keeps the extraction package, and FFmpeg, out of `--help`
+    from ...extraction.layers.selection import TokenLayout
 
 OWN_MODEL_HINT = (
     "to run it with your own code, pass a Python file to `video-features extract`, or a module to "
