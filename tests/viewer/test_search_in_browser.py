@@ -118,6 +118,19 @@ def test_opened_hit_shows_its_best_frame_range_and_curve(open_page: Any) -> None
     playwright.expect(page.get_by_role("heading", level=1)).to_have_text("3")
 
 
+def test_long_details_do_not_push_the_curve_out_of_the_window(open_page: Any) -> None:
+    search_for(page := open_page(), "3")
+    page.locator(".spans > li > a").first.click()
+    page.locator(".hit-lane canvas").wait_for()
+    for settings in page.locator(".facts summary").all():
+        settings.click()
+    page.evaluate("window.scrollTo(0, 0)")
+
+    assert page.locator(".facts").bounding_box()["height"] > page.viewport_size["height"] / 2
+    curve = page.locator(".hit-lane canvas").bounding_box()
+    assert curve["y"] + curve["height"] <= page.viewport_size["height"]
+
+
 def test_hit_on_a_keyframe_does_not_open_on_the_frame_before(open_page: Any, tmp_path: Path) -> None:
     """Frame 1 of 30 per second starts at 0.0333 s, which rounding puts into frame 0."""
     video = tmp_path / "a.mp4"
