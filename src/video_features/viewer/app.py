@@ -84,7 +84,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))
 
     def media(request: Request, id: int) -> Response:
-        """Serve the video if browsers can play it, or else its preview. Both support range requests."""
+        """Serve the video if browsers can play it, or else a transcoded preview. Both support range requests."""
         video = api.contents.get_video(id)
         if video.path:
             media_type = get_browser_media_type(video.path)
@@ -145,7 +145,8 @@ class AccessGuard:
     """Admits a request if it has the token, either in the URL or in the cookie that such a URL sets.
 
     A server on the loopback interface has no token. Its requests must have a loopback Host header instead, which
-    prevents DNS rebinding. Pages of other sites may not POST, which could keep the server busy cutting clips.
+    prevents DNS rebinding. POST requests from other sites are refused, because they could keep the server busy cutting
+    clips.
     """
 
     def __init__(self, app: ASGIApp, token: str | None) -> None:

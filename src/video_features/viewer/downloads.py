@@ -16,7 +16,7 @@ from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
 from .folder_contents import FolderContents
 
-# The keys of a search result that are saved, and the columns of `search` that they stand for.
+# Maps the JSON keys of a search hit to the column names that the `search` command writes.
 HIT_COLUMNS = {"query": "query", "rank": "rank", "score": "score", "best": "best_seconds"}
 HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label")}
 FAILURES_FILE = "failed.txt"
@@ -33,7 +33,7 @@ def parse_rows(contents: FolderContents, content: bytes) -> list[SegmentRow]:
 
 
 def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
-    """Return a temporary ZIP file with what `cut` writes, and the number of clips that failed.
+    """Return a temporary ZIP file with the output of `cut` for these rows, and the number of clips that failed.
 
     Raises MediaError if every clip failed.
     """

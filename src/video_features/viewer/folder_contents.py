@@ -57,7 +57,7 @@ class FolderContents:
         self.is_complete = len(outputs) != limit  # a listing that reaches the limit may have been cut short
         self.index = OutputIndex(self.root, outputs)
         self._items = items = FolderItems(self.index)
-        self._by_key = items.videos  # `file_key` is the location, except for URLs and arrays
+        self._by_key = items.videos  # by `SavedVideo.file_key`, which for a local file is its path
         self._by_location = {video.location: video for video in items.videos.values()}
         self._keep_unchanged_features(previous.features if previous else {})
         self.features: dict[int, FeatureItem] = {item.id: item for item in items.features}
@@ -151,7 +151,7 @@ class FolderContents:
         return self._by_location[location]
 
     def _add_run_log(self, index: OutputIndex) -> None:
-        """Add what only the run log knows: the names that were passed to `extract`, and failed or pending videos."""
+        """Add the failed and pending videos from the run log, and the extractor names that were passed to `extract`."""
         groups: list[RunGroup] = []
         with suppress(OutputError):  # no run is logged
             groups = list_run_groups(RunLog(index.root))

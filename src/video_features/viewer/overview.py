@@ -30,7 +30,7 @@ NEIGHBOR_BATCH_SIZE = 256
 
 
 def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, float, str]]:
-    """Yield (video id, seconds, x, y, lane color) for a sample of the time steps."""
+    """Yield the points of the PCA map, a sample of the time steps, as (video id, seconds, x, y, color)."""
     sample = list(sample_steps(list(snapshot.sketches), MAX_MAP_POINTS))
     coordinates = np.stack([snapshot.sketches[entry].coordinates[step] for entry, step in sample])
     colors = snapshot.palette.colorize_components(coordinates)
@@ -42,7 +42,7 @@ def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, flo
 
 
 def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequence[float]) -> Iterator[SearchHit]:
-    """Yield all runs of consecutive time steps inside a rectangle of the map, including unplotted steps."""
+    """Yield all runs of consecutive time steps inside a rectangle of the PCA map, including unplotted steps."""
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
         is_inside &= entry.is_measured
@@ -56,9 +56,9 @@ class ClassTotal:
     """One class across all videos. The field names are JSON keys."""
 
     label: str
-    best: SearchHit  # where it is most probable
+    best: SearchHit  # the time step at which the class is most probable
     seconds: float  # time as the top prediction
-    videos: set[int]  # where it is the top prediction
+    videos: set[int]  # ids of the videos in which the class is the top prediction at some time
 
 
 def class_totals(entries: Sequence[IndexEntry]) -> list[ClassTotal]:

@@ -103,7 +103,7 @@ class ViewerApi:
         return self._sampler.get(self.contents, space, INDEX_WAIT_SECONDS, refresh=refresh)
 
     def region(self, feature_id: int, low: Sequence[float], high: Sequence[float]) -> list[JsonObject]:
-        """Return the time ranges between two corners of the map."""
+        """Return the time ranges whose embeddings lie in the PCA map's rectangle from `low` to `high`."""
         snapshot = self._watcher.get_index(self.contents.get_features(feature_id).space).snapshot
         return [hit_payload(hit) for hit in spans_in_region(snapshot, low, high)] if snapshot else []
 
@@ -118,7 +118,7 @@ class ViewerApi:
         }
 
     def lanes(self, video_id: int, start: float = 0, end: float = np.inf) -> list[JsonObject]:
-        """Return the lanes of each feature within a time range. Only this video's features stay in memory."""
+        """Return a video's timeline lanes within a time range. Only this video's features stay in memory."""
         features = self.contents.get_video(video_id).features
         previous, self._loaded = self._loaded, features
         for item in set(previous) - set(features):
@@ -133,7 +133,10 @@ class ViewerApi:
         return [_table_payload(table, contents, video) for table in self._tables]
 
     def transcript(self, feature_id: int) -> JsonObject:
-        """Return the sentences as lists of [start, end, word with its leading space], or the `problem` with them."""
+        """Return a transcript's sentences, each as a list of [start, end, word with its leading space].
+
+        If the transcript cannot be read, the key `problem` has the error message.
+        """
         try:
             speech = self.contents.get_features(feature_id).features
         except OutputError as error:
@@ -161,7 +164,10 @@ class ViewerApi:
         return [_lane_payload(lane) for lane in lanes.iter_curves_around(seconds, PLAYHEAD_STEPS)]
 
     def similarity(self, feature_id: int) -> JsonObject:
-        """Return the cosine similarities of a video's time steps, as bytes: 0 is the minimum, `low`, and 255 is 1."""
+        """Return the matrix of cosine similarities between a video's time steps, quantized to uint8.
+
+        The value 0 stands for the lowest similarity, which is returned as `low`, and 255 for a similarity of 1.
+        """
         item = self.contents.get_features(feature_id)
         if not item.is_searchable:
             raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
@@ -187,7 +193,7 @@ class LabeledRange:
 
     Attributes:
         details: The other columns, as text.
-        color: The number of the label, which is the same in all videos.
+        color: A color index. A label has the same index in all videos.
         layer: The range's vertical position in the lane, where overlapping ranges are stacked.
     """
 
@@ -214,7 +220,7 @@ class SegmentLane:
         self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
 
     def check_videos(self, index: OutputIndex) -> None:
-        """Warn about the videos without outputs. Raises SettingsError if a path may mean several videos."""
+        """Warn about the table's videos that have no outputs. Raises SettingsError if a path matches several videos."""
         unknown = [path for path, videos in index.match_paths(self._rows).items() if not videos]
         if unknown:
             count = pluralize(len(unknown), "video")
@@ -270,7 +276,7 @@ def video_summary(video: VideoItem) -> JsonObject:
 def lanes_payload(
     item: FeatureItem, bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
 ) -> JsonObject:
-    """Return a feature with its lanes, or with the `problem` that prevents drawing them."""
+    """Return a feature's timeline lanes as JSON. If they cannot be drawn, the key `problem` has the error message."""
     title = escape_unprintable(item.title)
     header = {"id": item.id, "title": title, "is_searchable": item.is_searchable, "sees_pictures": item.is_visual}
     try:
@@ -315,7 +321,7 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
 def _feature_summary(item: FeatureItem) -> JsonObject:
     """Return a feature's item in the details of a video. Settings that are unset or off are omitted."""
     num_steps = None
-    with suppress(OutputError):  # reported with the lanes
+    with suppress(OutputError):  # `lanes_payload` reports this error
         num_steps = item.num_steps
     recorded = item.metadata.provenance.settings if item.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}

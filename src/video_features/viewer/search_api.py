@@ -40,10 +40,11 @@ class SearchApi:
     def __init__(self, watcher: FolderWatcher) -> None:
         self._watcher = watcher
         self._model_lock = threading.Lock()  # load and run one model at a time
-        self._loaded_spaces: dict[str, str] = {}  # by kind of query; the last model of each kind stays loaded
+        # For "text" and "image" queries, the embedding space of the model that is currently loaded.
+        self._loaded_spaces: dict[str, str] = {}
 
     def list_text_searchable(self) -> list[int]:
-        """Return the ids of the features that support text search. The first call may take seconds."""
+        """Return one feature id for each model that supports text search. The first call may take seconds."""
         groups = self._watcher.contents.spaces.values()
         return [group[0].id for group in groups if queries.supports_text_search(group[0])]
 

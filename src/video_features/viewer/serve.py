@@ -39,8 +39,10 @@ def serve(
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
     Unless `host` is a loopback address, the URL includes an access token. The default port is the first free one from
-    8642. Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError without outputs.
-    Each of the `segments` files is shown as a lane.
+    8642. Each of the `segments` files is displayed as a lane on the timeline.
+
+    Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
+    outputs nor a logged run.
     """
     with prepare_server(folder, host=host, port=port, segments=segments) as (url, server, listener):
         # Outside the main thread, uvicorn installs no signal handlers, so Ctrl-C need not wait for open requests.

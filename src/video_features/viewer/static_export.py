@@ -47,7 +47,7 @@ def export_viewer(
 
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
     A lane is a track on the viewer's timeline, and each of the `segments` files adds one.
-    Raises OutputError if `output` has other files of the same names.
+    Raises OutputError if the export would overwrite a file in `output` that no previous export wrote.
     """
     api = ViewerApi(FolderContents(folder), segments)
     video = _find_video(api.contents, name)

@@ -84,7 +84,7 @@ def get_video_seconds(video: VideoItem) -> float:
 
 
 def video_has_audio(video: VideoItem) -> bool | None:
-    """Check the metadata, or else the local file. Returns None if neither is conclusive."""
+    """Return whether a video has audio, judging by its saved features or else its local file; None if unknown."""
     if any(item.metadata and not item.is_visual for item in video.features):
         return True
     return None if video.path is None else _probe_audio(video.location)

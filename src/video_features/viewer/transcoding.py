@@ -31,7 +31,7 @@ BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
 PREVIEW_HEIGHT = 480
-IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; a video file ignores it
+IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; not used for video files
 ENCODER_OPTIONS = {"crf": "28", "preset": "veryfast"}
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
