@@ -41,7 +41,9 @@ MAX_NAMED_CLASSES = 120
 
 @dataclass(frozen=True)
 class Evaluation:
-    """The quality of one feature on held-out videos, or over all folds of a cross-validation, before smoothing.
+    """Classification metrics for one feature, on held-out videos or pooled over the folds of a cross-validation.
+
+    The metrics are computed from the raw predictions, without temporal smoothing.
 
     Attributes:
         feature: The feature and its model, such as `clip ViT-B/32`, and the array if it has several.
@@ -74,7 +76,8 @@ class Classification:
         num_predicted: The number of videos that were predicted. A video that is all background has no row.
         warnings: Caveats about the labels and the result, which were also logged.
         num_held_out: The number of held-out videos that were evaluated in place of a cross-validation, or 0.
-        group: The column whose values were cross-validated, or None for videos.
+        group: The column, such as the subject, by which samples were assigned to folds. None if they were assigned by
+            video.
     """
 
     feature: str
@@ -146,7 +149,7 @@ def format_classification(result: Classification, *, where_all: str, shortens: b
 
 
 def check_figure_path(location: str | os.PathLike[str]) -> str:
-    """Return the format of a figure's file. Raises SettingsError if it cannot be drawn."""
+    """Return the format of a figure's file. Raises SettingsError for an unknown suffix, or without Matplotlib."""
     format = PurePath(location).suffix.lower().removeprefix(".")
     if format not in FIGURE_FORMATS:
         raise SettingsError(f"{display_location(os.fspath(location))}: a figure's name ends in .png, .svg or .pdf")
@@ -182,7 +185,10 @@ def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
 
 
 def cross_validate(samples: Samples, method: Method, folds: Mapping[str, int], progress: bool) -> Evaluation | None:
-    """Predict each fold with a classifier that was trained on the others. Returns None without two folds."""
+    """Predict each fold with a classifier that was trained on the other folds.
+
+    Returns None if the samples cover fewer than two folds.
+    """
     sample_folds = np.array([folds.get(group, 0) for group in samples.groups])
     present = np.unique(sample_folds)
     if len(present) < 2:
@@ -266,7 +272,8 @@ def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
 def _format_classes(evaluation: Evaluation, shortens: bool) -> str:
     """Format the F1 scores, with the confusion matrix beside them if it fits.
 
-    Otherwise, each row names the most frequent wrong prediction. `shortens` omits the middle rows of a long table.
+    If the matrix does not fit, each row names the most frequent wrong prediction. `shortens` omits the middle rows of a
+    long table.
     """
     classes = list(evaluation.f1)
     has_matrix = len(classes) <= MAX_MATRIX_CLASSES

@@ -178,6 +178,9 @@ def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Proba
 
 
 def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return the settings that must be the same as in training. `segments` may differ, as it lists other videos."""
+    """Return the settings that must be the same as in training.
+
+    `segments` is left out, because each set of videos has its own segment table.
+    """
     settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
     return {name: value for name, value in settings.items() if name != "segments"}

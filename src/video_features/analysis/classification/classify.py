@@ -1,4 +1,4 @@
-"""`classify`: ranks the features in a folder, trains a classifier on the best one or loads one, and predicts."""
+"""`classify`: ranks the features in a folder, trains a classifier on the best (or loads a classifier), and predicts."""
 
 from __future__ import annotations
 
@@ -97,8 +97,8 @@ def classify(
         folder: The output folder or URL of `extract`.
         labels: A segment table with a `label` column, where a row without times labels a whole video. Or a folder with
             one subfolder of videos per class, or a list of these.
-        classifier: A file from `Classification.save_classifier`, to apply without training. With `labels`, it is
-            evaluated on them.
+        classifier: A file from `Classification.save_classifier`, to apply without training. If `labels` are given too,
+            the classifier is evaluated on them.
         feature: Use only this feature, model or well-known name.
         key: Use only this array of a feature that has several, such as "rgb" of I3D. Or one of the saved
             `layers`, such as "layer8", in place of their mean.
@@ -111,12 +111,13 @@ def classify(
         folds: The number of folds, at most the number of groups.
         background: A class name for the unlabeled time in labeled videos, which is otherwise ignored. Predictions
             omit this class.
-        overlap: Where two labels overlap: raise an error, form a class such as `eat+walk`, or use the shorter range.
+        overlap: What to do where two labels overlap: "refuse" raises an error, "combine" forms a class such as
+            `eat+walk`, and "shortest" uses the label of the shorter range.
         per: Classify each time step, or each video's mean embedding. By default, "video" if no label has times.
         predict: Which videos to predict. Predictions for labeled videos say nothing about accuracy.
         smooth_seconds: The width of the moving average over the probabilities. By default, the 10th percentile of the
             labeled durations, at most 5 s.
-        video_root: As for `read_list`, for a table that has video IDs in place of paths.
+        video_root: The folder of the videos, for a table that has video IDs in place of paths. See `read_list`.
         precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
             default, this is detected from the files' durations.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
@@ -505,7 +506,7 @@ def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterat
 def _choose_smoothing(labels: Labels) -> float:
     """Return the default smoothing window in seconds: the 10th percentile of the labeled durations, up to a limit.
 
-    The window follows the short labels, because a moving average erases events of less than half its width.
+    The window is based on the short labels, because a moving average erases events of less than half its width.
     """
     durations = [labeled.seconds for labeled in labels if math.isfinite(labeled.seconds)]
     if not durations:

@@ -19,9 +19,9 @@ class SavedLayer(NamedTuple):
 
 
 def list_layers(output: SavedOutput) -> dict[str, SavedLayer]:
-    """Return where each of the model's saved layers lies in an output's arrays, by a key such as `layer8`.
+    """Return the array, axis and index of each saved layer of an output, by a key such as `layer8`.
 
-    If the output has several arrays, each key starts with its array: `rgb_layer8`.
+    If the output has several arrays, each key starts with the array's name: `rgb_layer8`.
     """
     settings = output.metadata.provenance.settings
     shapes = output.metadata.shapes

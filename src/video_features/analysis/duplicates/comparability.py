@@ -62,7 +62,8 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
 
 def _get_settings(provenance: Provenance) -> dict[str, Any]:
     settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
-    return {name: value for name, value in settings.items() if name != "segments"}  # each set has its own table
+    # Each set of videos has its own segment table.
+    return {name: value for name, value in settings.items() if name != "segments"}
 
 
 def _list_files(feature_set: FeatureSet) -> set[str]:

@@ -39,7 +39,7 @@ from .neighbor_search import Indices
 
 log = logging.getLogger(__name__)
 
-BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank embedding is ignored
+BLANK_SIMILARITY = 0.97  # an embedding with at least this cosine similarity to a blank embedding is ignored
 # The neighbor search uses only some embeddings of a video, its "key rows". It takes a new key row each time the cosine
 # distances between consecutive embeddings add up to this value.
 MIN_DRIFT = 0.005
@@ -75,7 +75,7 @@ class StoredVideo:
 
     @property
     def length(self) -> int:
-        """Whole seconds of content, or the number of embeddings if the duration is unknown."""
+        """The non-blank duration, rounded to seconds, or the number of embeddings if the duration is unknown."""
         return round(self.content_length)
 
     @property
@@ -224,7 +224,7 @@ def _sort_by_keep_priority(videos: Sequence[StoredVideo], folder_ranks: Mapping[
 
 
 def _iter_by_length_and_quality(videos: Sequence[StoredVideo]) -> Iterator[StoredVideo]:
-    """Repeatedly yield the video of the best quality that is nearly as long as the longest remaining video.
+    """Yield the videos, longest first. Among videos of nearly the same length, the best quality comes first.
 
     Sorting by rounded lengths instead could separate two copies that differ by one frame.
     """

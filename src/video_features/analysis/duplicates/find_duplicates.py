@@ -69,10 +69,11 @@ def find_duplicates(
         against: A second output folder, such as a training set. Then only pairs across the two sets are reported:
             `path` is in `folder`, `match_path` is in `against`, and either may be an excerpt of the other.
         prefer: Folders of video files, in order of priority. Their videos are kept rather than copies elsewhere.
-        share: Fraction of a video that must match, in order, for it to count as a duplicate.
+        share: A video is a duplicate if at least this fraction of it matches another video, in the same temporal order.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folder has several.
         key: The array to use if the feature has several. By default, the first embedding.
-        with_flat: Also compare blank content (solid colors, silence). Otherwise the model is loaded to recognize it.
+        with_flat: Also compare blank content (solid colors, silence). By default, blank content is ignored, and the
+            model is loaded to detect it.
         output: Folder or URL for the pair table and the keep list. Requires `threshold`.
         format: Format of the pair table: `csv` or `parquet`.
         progress: Show progress bars on a terminal.

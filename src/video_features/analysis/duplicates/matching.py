@@ -48,8 +48,8 @@ class Match:
 
     video: int
     original: int
-    # The fraction `share` of the video has at least this similarity. This value is compared with the threshold because,
-    # unlike the mean, it is not raised by a shared intro.
+    # The cosine similarity that at least the fraction `share` of the video reaches. The threshold applies to this
+    # quantile and not to the mean, which a shared intro would raise.
     similarity: float
     mean: float  # mean similarity, which is better at choosing among several originals
     span: tuple[float, float]  # start and end in seconds
@@ -85,7 +85,8 @@ class DuplicateMatcher:
         """Align a video with a possible original in time, and measure their similarity. The result is cached."""
         if (video, original) not in self._matches:
             query, target = self._videos[video], self._videos[original]
-            # Sample evenly spaced times. A time step's weight is how often it is hit. `times` is (n, 2): start, end.
+            # Sample the video at evenly spaced times. A time step's weight is the number of samples that fall into it.
+            # `times` is (n, 2): start, end.
             query_steps, weights = _sample_probes(query.times)
             similarities = self.neighbors.dot(self._vectors[query.rows][query_steps], self._vectors[target.rows])
             target_steps = _align_monotonic(similarities)
@@ -103,7 +104,8 @@ class DuplicateMatcher:
     def _assign_sides(self) -> list[int]:
         """Return a group number ("side") for each video. Videos on the same side are not compared.
 
-        Here, each output is one side, so its shots are not matched with each other. Lower sides are kept first.
+        Here, each output is one side, so its shots are not matched with each other. Of two copies, the copy with the
+        lower side number is kept.
         """
         files: dict[SavedOutput, int] = {}
         return [files.setdefault(video.output, len(files)) for video in self._videos]

@@ -64,7 +64,7 @@ class NeighborSearch:
         """
         if sides is None:
             sides = owners
-        # Compares the sides of two rows. The similarity of a pair that is not allowed is multiplied by False, or 0.
+        # `may_match` gives a mask of the allowed pairs. Multiplying by the mask sets all other similarities to 0.
         may_match = np.not_equal if both_ways else np.greater
         if both_ways:
             rows = self._random.permutation(rows)  # mixes identical vectors of different sides

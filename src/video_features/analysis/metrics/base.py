@@ -59,9 +59,11 @@ class Metric:
     is_distance = True  # False if it needs no reference
     higher_is_better = False
     is_unbiased = False  # its expected value is 0 for independent samples of one distribution
-    # How the real-vs-real value depends on the set size n: 1 means ∝ 1/n, 0 means constant, None means it is fitted.
+    # How the real-vs-real value depends on the set size n: 1 means ∝ 1/n, 0 means constant, None means that the
+    # dependence is fitted to the data.
     size_sensitivity: float | None = None
-    sampled_sets: tuple[str, ...] = ()  # the sets of which the metric needs embeddings, and not only moments
+    # The sets whose individual embeddings the metric needs, and not only their mean and covariance.
+    sampled_sets: tuple[str, ...] = ()
     bootstrap_groups = NUM_GROUPS  # the confidence interval evaluates the metric about twice per group
     bounds = (0.0, np.inf)
 

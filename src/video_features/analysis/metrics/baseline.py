@@ -111,7 +111,8 @@ class BaselineEstimator:
     def _scale_summary(self, metric: Metric) -> MetricValues:
         """Estimate the baseline from a summary file, by scaling the distance between its two halves.
 
-        One distance is too few to fit a line. The line is assumed to go through the origin, which needs enough samples.
+        A single distance is not enough to fit the dependence on the set size. The distance is assumed to be
+        proportional to 1 / size, which holds only with enough samples.
         """
         fewest = min(self._real.count_samples() // 2, self._fake.count_samples())
         dim = self._real.metadata.width
@@ -142,7 +143,8 @@ class BaselineEstimator:
     def _draw_replica(self, num_generated: int, random: np.random.Generator) -> Replica:
         """Split the real videos at random into a reference set and a stand-in for the generated set.
 
-        The reference reuses the statistics of whole groups. The videos of the other set have to be read again.
+        The reference set consists of whole video groups, whose statistics are already computed. The videos of the other
+        set have to be read again.
         """
         real, fake = self._real, self._fake
         groups = [real.groups[index] for index in random.permutation(NUM_GROUPS)]

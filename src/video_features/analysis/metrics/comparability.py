@@ -97,7 +97,7 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
 
 
 def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
-    """Return the known properties of an output that affect a metric, but do not rule out a comparison."""
+    """Return the known properties of an output that affect a metric but do not rule out a comparison, like fps."""
     source, provenance = sidecar.source, sidecar.provenance
     properties = {
         **{name: str(provenance.settings.get(name, default)) for name, default in MINOR_SETTINGS.items()},

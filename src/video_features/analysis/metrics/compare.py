@@ -44,7 +44,7 @@ METRICS: dict[str, type[Metric]] = {metric.name: metric for metric in (*DISTANCE
 METRIC_ALIASES = {"fvd": "fd", "fad": "fd", "fid": "fd", "kvd": "kd", "kid": "kd"}
 
 MIN_SAMPLES_PER_DIM = 10  # below this, the Fréchet distance is strongly biased upward
-MAX_LENGTH_RATIO = 1.5  # between the embeddings per video of the two sets
+MAX_LENGTH_RATIO = 1.5  # warn if one set has over this many times as many embeddings per video as the other
 
 
 @legacy_keywords({"scores": "metrics", "save_summary": "output"})
@@ -72,7 +72,8 @@ def compare(
         generated: The output folder or summary file of the videos to evaluate. Omit it to evaluate `reference` alone,
             or to save a summary of `reference`.
         metrics: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
-            `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. The default suits the feature.
+            `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. By default, `fd` and `kd` (`kad`
+            for audio), and with `texts` also `clip_score` (`clap_score` for audio).
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folders share several.
         key: The array to use if the feature has several, such as `flow`. By default, the first embedding.
         texts: The prompt or caption of each video: a mapping, or a file with the columns `video` and `text`.

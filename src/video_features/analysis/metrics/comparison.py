@@ -30,8 +30,9 @@ class Score:
         deviations: How the result deviates from the published metric that it resembles.
         per_video: The value of each video, highest first, if the metric is a mean over videos.
         sentence: A description of the method, for a paper.
-        baseline: The value that real videos would get: an estimate for sets of these sizes or, for a per-video or
-            single-set metric, the value of the reference. None without a reference, or if it is too small.
+        baseline: The value that real videos would get. For a distance between sets, it is estimated for the actual set
+            sizes. For a per-video or single-set metric, it is computed on the reference. None if the reference is
+            absent or too small.
         higher_is_better: False for distances.
     """
 

@@ -24,7 +24,7 @@ from .video_groups import VideoGroups, concat_samples, merge_moments
 # FAD∞ is fitted to NUM_DRAWS resamples of at least MIN_DRAW_SIZE embeddings, as in fadtk.
 NUM_DRAWS = 25
 MIN_DRAW_SIZE = 500
-BASELINE_VIDEOS = 200  # the reference videos that the baseline of `per_video` averages
+BASELINE_VIDEOS = 200  # the baseline of `per_video` is the mean over at most this many reference videos
 
 
 def frechet_distance(x: Moments, y: Moments, ddof: int = 1) -> float:

@@ -61,7 +61,8 @@ class ComparedSet:
         A factor F encodes the covariance, which is proportional to FᵀF. The shorter factor is padded with zeros.
         """
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
-        # A small set's factor consists of its centered embeddings. QR keeps the covariance without revealing them.
+        # For a small set, `factor` holds the centered embeddings themselves. The R of their QR decomposition has the
+        # same covariance, but does not reveal the embeddings.
         factors = [np.linalg.qr(half.factor, mode="r") for half in halves]
         height = max(len(factor) for factor in factors)
         made_by = []

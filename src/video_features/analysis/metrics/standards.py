@@ -15,7 +15,7 @@ from ...settings.recipes.recipe import find_recipe
 
 @dataclass(frozen=True)
 class Standard:
-    """A published metric, and how given embeddings deviate from the embeddings in its definition."""
+    """A published metric, such as FVD, and how the user's embeddings deviate from the metric's definition."""
 
     name: str
     recipe: str  # the recipe that extracts the standard embeddings

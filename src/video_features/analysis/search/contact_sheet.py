@@ -96,7 +96,7 @@ def _draw_text(sheet: Image.Image, text: str, position: tuple[int, int], width: 
 
 @cache
 def _load_font() -> ImageFont.FreeTypeFont | ImageFont.ImageFont:
-    """Prefer a system font, since Pillow's own has little more than ASCII."""
+    """Prefer a system font, since Pillow's built-in font covers little more than ASCII."""
     for name in ("Arial Unicode.ttf", "DejaVuSans.ttf", "arial.ttf"):
         with suppress(OSError):
             return ImageFont.truetype(name, FONT_SIZE)

@@ -85,7 +85,8 @@ class FeatureItem:
     is_chosen: bool
     array_key: str = ""
     id: int = 0  # in the viewer
-    extractor_name: str = ""  # in the viewer, the name that `extract` was given, unless it is the feature
+    # Set by the viewer: the extractor name that was passed to `extract`, if it differs from the feature's name.
+    extractor_name: str = ""
 
     @property
     def model(self) -> str:
@@ -103,7 +104,7 @@ class FeatureItem:
 
     @property
     def num_steps(self) -> int:
-        """Without metadata this loads the features, and may raise OutputError."""
+        """The number of time steps. Without metadata, this loads the features, and may raise OutputError."""
         if self.metadata is None:
             return len(self.features)
         return self.metadata.num_steps
@@ -119,7 +120,7 @@ class FeatureItem:
 
     @cached_property
     def features(self) -> Features:
-        """Raises OutputError if the files are damaged or missing."""
+        """The loaded features. Raises OutputError if the files are damaged or missing."""
         return self.output.load()
 
     @property
@@ -127,12 +128,12 @@ class FeatureItem:
         return self.array_key or next(iter(self.output.metadata.shapes))
 
     def select_searched(self, features: Features) -> Features:
-        """Return the features with the selected array or layer in first place, because search reads the first array."""
+        """Return only the array or layer `array_key`, if it is set. Search reads the first array of the result."""
         return select_array(self.output, features, self.array_key) if self.array_key else features
 
     @cached_property
     def lanes(self) -> LaneBuilder:
-        """Raises OutputError, or ValueError if there is nothing to draw."""
+        """The builder of the timeline lanes. Raises OutputError, or ValueError if there is nothing to draw."""
         return LaneBuilder(self.features)
 
     def get_frame_seconds(self, start: float, end: float) -> float:
@@ -305,7 +306,10 @@ class FolderItems:
         return self._default_keys.get(model, next(iter(shapes)))
 
     def _find_default_key(self, output: SavedOutput) -> str:
-        """Return the key of the array to search by default. If the output is damaged, try others from the same run."""
+        """Return the key of the array to search by default.
+
+        If the output is damaged, other outputs with the same model and settings are tried.
+        """
         alike = (other for other in self.index.listing.outputs if other.entry.kind_text == output.entry.kind_text)
         for candidate in chain([output], alike):
             with log_and_ignore(OutputError, log, "Cannot read the types of %s", candidate.name):

@@ -84,7 +84,7 @@ def _format_html(hits: Sequence[Hit]) -> str:
 
 
 def _format_figure(hit: Hit) -> str:
-    """Return the best frame with a caption, or nothing for an audio file or a video that cannot be read."""
+    """Return the best frame with a caption, as HTML. Returns "" for an audio file or an unreadable video."""
     from ...media.seeking.range_readers import read_frame_at  # most searches need no PyAV
 
     with log_and_ignore(VideoFeaturesError, log, "A hit has no thumbnail"):

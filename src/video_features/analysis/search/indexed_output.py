@@ -258,7 +258,10 @@ def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[
 
 
 def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:
-    """Multiply the residuals by a matrix. Small products are faster here, because BLAS starts no threads for them."""
+    """Multiply the residuals by a matrix.
+
+    Multiplying chunk by chunk is faster, because BLAS starts no threads for small matrices.
+    """
     residuals = rows["residual"]
     starts = range(0, len(rows), CHUNK_ROWS)
     products = [residuals[start : start + CHUNK_ROWS].astype(np.float32) @ matrix for start in starts]

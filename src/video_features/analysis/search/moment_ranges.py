@@ -1,4 +1,4 @@
-"""Decide the time range of each hit from its own video: the scores over time, and where the embeddings change.
+"""Find the start and end of each search hit, from its video's scores over time and from cuts in that video.
 
 A video is split into scenes at cuts and at gaps in time. Within its scene, a peak extends on each side to where the
 area between the scores and a threshold below the peak is largest. It thus bridges a brief dip, but not a long one:
@@ -23,10 +23,11 @@ from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit
 
 CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
 MAX_GAP_SECONDS = 1.0  # time steps that are further apart are in different scenes
-# A peak's level is the median score in a window of this length. The maximum would grow with the sampling rate.
+# A peak's level is the median score in a window of this length. The maximum score is not used, because it grows with
+# the sampling rate.
 PEAK_SECONDS = 1.0
 # A hit extends while the scores stay above a threshold: the peak's level minus max(MIN_DROP, DROP_RATIO × level). The
-# ratio matters for image and video queries, whose scores are far higher than for texts, and vary more.
+# ratio matters for image and video queries, whose scores are far higher and vary more than a text's scores.
 MIN_DROP = 0.04
 DROP_RATIO = 0.125
 TIME_TOLERANCE = 1e-6

@@ -350,7 +350,7 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
         raise MissingInputError(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
-    # Nothing is saved, so run the model. It extracts only the time range, so all of its embeddings are averaged.
+    # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved))
     _warn_if_weights_changed(saved)
     return embed_span_query([select_array(saved.output, extractor.extract(video), saved.searched_key)], 0, math.inf)
@@ -381,7 +381,7 @@ def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
     return build_extractor(feature, settings)
 
 
-# The last model of each kind stays loaded.
+# Each of the next three functions keeps its most recent model in memory.
 @lru_cache(maxsize=1)
 def _get_unloaded_extractor(key: _ModelKey) -> Extractor:
     return _build_extractor(key.feature, json.loads(key.settings))

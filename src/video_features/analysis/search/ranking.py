@@ -32,7 +32,7 @@ class SearchHit:
     video: VideoItem
     start_seconds: float
     end_seconds: float
-    best_seconds: float  # the frame of the best time step
+    best_seconds: float  # the time of the frame that represents the best time step
     score: float  # the best step's cosine similarity, or the probability of the class `label` or of spoken words
     label: str = ""
     sentence: str = ""  # in which the words were spoken
@@ -45,7 +45,7 @@ class SearchHit:
 
 
 def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool = True) -> list[Iterator[SearchHit]]:
-    """Return, for each query of (Q, D), a lazy iterator over all hits, best first.
+    """Return, for each query embedding in `queries` (Q, D), a lazy iterator over all hits, best first.
 
     Without `merge`, each time step is a hit.
     """
@@ -58,7 +58,7 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
 
 
 def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterator[SearchHit]:
-    """Yield the hits, without a hit that overlaps an earlier hit from a different output of the same video.
+    """Yield the hits, skipping any hit that overlaps an earlier hit from a different output of the same video.
 
     A video has several outputs if, for example, overlapping time ranges were extracted separately.
     """

@@ -114,8 +114,9 @@ def search(
         feature: A feature, a model or a well-known name, if several in the folder fit the queries.
         key: The array or the saved layer to search, such as "flow" or "layer8". By default, the first embedding.
         min_score: Omit hits with a lower score.
-        min_probability: Omit hits of texts with a lower probability, for calibrated models such as SigLIP. By
-            default all hits are kept, with a warning if even the best one is below 0.1%. 0 silences the warning.
+        min_probability: For text queries, omit hits with a lower match probability. This needs a calibrated model such
+            as SigLIP. By default all hits are kept, with a warning if even the best hit is below 0.1%. 0 silences the
+            warning.
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
         contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
@@ -247,7 +248,7 @@ def _search_embeddings(
             Message("{min_probability} needs a calibrated model such as SigLIP"), hints=[Hint("use {min_score}")]
         )
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
-    # An output counts as indexed once the cache has its entry `CLASSES_CHUNK`.
+    # An output counts as indexed once the cache has its chunk `CLASSES_CHUNK`, which is written last.
     uncached = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
     with closing(ChunkWriter(cache)) as writer:
         add_to_cache = partial(ListedOutput.write_chunks, writer=writer)

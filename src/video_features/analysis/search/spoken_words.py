@@ -1,6 +1,7 @@
 """Find words and phrases in transcripts, regardless of case, accents and punctuation.
 
-Transcripts and queries are folded to lowercase letters, digits, spaces, and a hyphen for any other character:
+Transcripts and queries are normalized ("folded") to lowercase letters, digits and spaces. Any other character becomes a
+hyphen:
 
     transcript   L'été, à São Paulo!      l-ete- a sao paulo-
     queries      "ete a SAO-PAULO"        found

@@ -1,1 +1,1 @@
-"""One row per video, shot, segment or time step, with what the saved features say about it."""
+"""Summarize saved features as a table, with one row per video, shot, segment or time step."""

@@ -34,7 +34,8 @@ Cells = dict[str, Sequence[Any]]  # one value per row; columns without values ma
 DECIMALS = 4  # for measures, probabilities and similarities; further digits are only noise
 TIME_DECIMALS = 6  # microseconds, as in segment tables
 LOUDNESS_DECIMALS = 2
-LIST_COLUMNS = ("path", "id", "start", "end", "box")  # these have a meaning when the table is read as a list of videos
+# Reserved names: these columns have a special meaning when the table is read as a list of videos.
+LIST_COLUMNS = ("path", "id", "start", "end", "box")
 PAIRWISE_MEASURES = ("camera_motion", "object_motion", "frozen")  # these compare a step with its neighbors
 
 
@@ -84,7 +85,7 @@ class QualityColumns:
             if name == "loudness":  # in decibels, so average the power
                 power = 10 ** (values.astype(np.float64) / 10)
                 cells[name] = _to_cells(10 * np.log10(lookup.mean(power)), LOUDNESS_DECIMALS)
-            elif name in PAIRWISE_MEASURES:  # measured between two frames
+            elif name in PAIRWISE_MEASURES:  # compares a step with its neighbors
                 cells[name] = _to_cells(interior.mean(values))
             else:
                 cells[name] = _to_cells(lookup.mean(values))
@@ -277,8 +278,8 @@ class _Match(NamedTuple):
 class DuplicateColumns:
     """Columns from the results of `duplicates`.
 
-    `duplicate_group` is set if a row overlaps a duplicate or its original. `is_duplicate` is True if more than half of
-    the row's time range is a duplicate.
+    `duplicate_group` is set if a row overlaps a duplicate or its original by more than half of the shorter of the two
+    time ranges. `is_duplicate` is True if more than half of the row's time range is a duplicate.
     """
 
     def __init__(self, index: OutputIndex, pairs_file: str) -> None:
@@ -319,12 +320,15 @@ class DuplicateColumns:
 
 
 def list_pairs_files(root: Location) -> list[Location]:
-    """Return where an output folder may have a table of pairs."""
+    """Return the default locations of the table of duplicate pairs in an output folder, one per format."""
     return [join_location(root, f"duplicates/pairs.{format}") for format in REPORT_FORMATS]
 
 
 def find_pairs_file(root: Location) -> str | None:
-    """Return the table of pairs that `duplicates` wrote into an output folder. Raises SettingsError for two."""
+    """Return the table of pairs that `duplicates` wrote into an output folder.
+
+    Returns None if there is no table, and raises SettingsError if there is both a CSV and a Parquet table.
+    """
     listing = open_storage(root).list_folder("duplicates")
     folder = join_location(root, "duplicates")
     names = [f"pairs.{format}" for format in REPORT_FORMATS]
@@ -338,7 +342,10 @@ def find_pairs_file(root: Location) -> str | None:
 
 
 def _to_cells(values: npt.NDArray[np.float64], decimals: int = DECIMALS) -> list[float | None]:
-    """Round values, and replace NaN with None. Rounding before filtering makes `where` see the saved values."""
+    """Round values, and replace NaN with None.
+
+    Values are rounded before filtering, so that `where` tests the same numbers that the saved table shows.
+    """
     rounded = values.round(decimals) + 0.0  # the addition turns -0.0 into 0.0
     return [None if math.isnan(value) else value for value in rounded.tolist()]
 

@@ -1,7 +1,7 @@
 """Checks the SQL of `--where` for conditions that SQLite accepts, but that select other rows than the user expects.
 
 SQLite sorts any text after any number, so `score > 0.9` holds for every row of a text column. `TypeChecker` splits a
-valid condition at its operators, from the weakest to the strongest, to find out what each column is compared with:
+valid condition at its operators, from lowest to highest precedence, to find out what each column is compared with:
 
     abs(score) > 0.9 and label in ('a', 'b')
     └──────┬───────┘     └────────┬────────┘     and

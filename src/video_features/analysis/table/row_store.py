@@ -188,7 +188,8 @@ class RowStore:
         (count,) = self._query("count(*)", is_number).fetchone()
         if not count:
             return None
-        # A percentile lies at a fractional index (rank) of the sorted values. Keep only the values on either side.
+        # A percentile lies at a fractional index (rank) of the sorted values. Keep only the two values next to each
+        # rank.
         ranks = {key: (count - 1) * percent / 100 for key, percent in PERCENTILES.items()}
         needed_ranks = {*map(math.floor, ranks.values()), *map(math.ceil, ranks.values())}
         ascending = self._query(quote_name(name), f"{is_number} ORDER BY 1")
@@ -233,7 +234,7 @@ def _allow_reading(action: int, *details: str | None) -> int:
 
 def _to_sql(value: Any) -> float | str | None:
     if isinstance(value, np.floating | Decimal):
-        value = float(str(value))  # float32 0.1 is 0.1, as it is saved
+        value = float(str(value))  # float32(0.1) becomes 0.1, as in the saved table, and not 0.10000000149
     elif isinstance(value, np.generic):
         value = value.item()
     if value is None or isinstance(value, float) or (isinstance(value, int) and abs(value) < SQLITE_INTEGER_LIMIT):

@@ -35,8 +35,9 @@ PathLike = str | os.PathLike[str]
 
 
 class OpenTable(NamedTuple):
-    """A table's matching rows (on disk), its column types, and a guard that keeps its input files from being
-    overwritten.
+    """A table's matching rows (on disk) and its column types.
+
+    `guard` keeps the table's input files from being overwritten.
     """
 
     rows: RowStore
@@ -76,8 +77,8 @@ def table(
         where: An SQL condition on the columns, in SQLite's dialect. Only matching rows are kept.
         text: One or more texts. The columns `similarity`, `similarity_2` and so on have the mean cosine similarity of
             the row's embeddings to each of them.
-        feature: The feature or model that provides time steps, predictions and embeddings, if several could. By
-            default, `quality` provides the time steps.
+        feature: The feature or model that provides time steps, predictions and embeddings, if the folder has several.
+            By default, `quality` provides the time steps.
         duplicates: The table of pairs from `find_duplicates`. By default, the table in `folder/duplicates`.
         output: Path or URL of a file to save the rows in, in the format of its suffix.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.

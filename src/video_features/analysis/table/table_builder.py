@@ -77,7 +77,7 @@ class TableBuilder:
     def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
         """Return the label of the feature that gives one row per time step, or None for rows per video or segment.
 
-        A label names one kind of saved features in the output folder. `per` says what a row of the table stands for.
+        A label names a feature and its model, such as `clip ViT-B/32`. `per` is what a row of the table stands for.
         """
         run = self._run
         if per == "shot":
@@ -100,8 +100,8 @@ class TableBuilder:
     ) -> Iterator[ColumnGroup]:
         """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature.
 
-        A label names one kind of saved features. The feature that defines the rows (`_rows_label`) gets no warning
-        here, because videos without that feature have no rows.
+        The feature that defines the rows (`_rows_label`) is already reported by `_choose_rows_label`, so the quality
+        and transcript columns do not warn about it again.
         """
         run = self._run
         yield SourceColumns()
