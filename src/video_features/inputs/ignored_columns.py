@@ -26,7 +26,7 @@ class IgnoredColumnCheck:
         self._has_warned = False
 
     def add(self, video: Video, cells: Mapping[str, Any] | None) -> None:
-        """Note a table row, and warn once if a previous row has the same video and time range but different cells."""
+        """Record a table row. Warn once if a previous row has the same video and time range but different cells."""
         if self._has_warned or not cells or video.is_in_memory:
             return
         earlier_cells = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)

@@ -22,7 +22,10 @@ FILE_CELLS = frozenset(CELL_BY_PROPERTY.values())
 
 
 class UnknownCells(dict[str, Any]):
-    """Marks the row of a video that `--retry-failed` took from the run log, which does not store a list's columns."""
+    """A placeholder for the unknown table row of a video that `--retry-failed` took from the run log.
+
+    The run log does not store the columns of the original video list.
+    """
 
 
 class RowColumns(Mapping[str, Any]):

@@ -86,7 +86,7 @@ def _type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[di
     """Convert the cells of all rows to typed values, in place.
 
     Returns:
-        For each row, {column: original text} for cells whose text the conversion loses, as "0.10" becomes 0.1.
+        For each row, {column: original text} for the cells whose spelling is lost, such as "0.10", which becomes 0.1.
     """
     spellings: list[dict[str, str]] = [{} for _ in records]
     for name in {name for record in records for name in record} - {"id"}:
@@ -165,7 +165,7 @@ def _to_text(cell: str) -> str:
 
 
 def _format_value(value: Any) -> str:
-    """Return a value as it would be written to a table. Infinity becomes "", because JSON cannot store it."""
+    """Return a value as it would be written to a table. None and infinity (which JSON cannot store) become ""."""
     return "" if value in (None, math.inf, -math.inf) else str(value)
 
 
@@ -244,7 +244,8 @@ class SegmentFile:
         resolved_file = describe_file(canonical_location(address))
         if not any(match.videos for match in matches.values()):
             matches = self._match([resolved_file])
-        # A foreign match shares only the end of its path with the video, so a symlink to the video is preferred.
+        # `is_foreign` means that only the end of the table's path matches the video's path. If there is no better
+        # match, prefer a path in the table that is a symlink to the video.
         has_reliable_match = any(match.videos and not match.is_foreign for match in matches.values())
         if has_reliable_match:
             return matches
@@ -285,8 +286,8 @@ class SegmentFile:
         """Return the segments of the table's rows for this video. Raises MediaError if there are none."""
         matches = self._match_source(source)
         names = [name for name, match in matches.items() if match.videos]
-        # An inexact name is in another folder, perhaps on another machine, and matches only the end of the video's
-        # path.
+        # An inexact name is a path in another folder, perhaps on another machine. Only its last components match the
+        # video's path.
         inexact_names = [display_location(name) for name in names if matches[name].is_foreign]
         if len(inexact_names) > 1:
             raise MediaError(

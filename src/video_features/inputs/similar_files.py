@@ -15,7 +15,7 @@ from ..messages import to_message
 from ..storage.paths.locations import is_remote
 
 MAX_LOOKUPS = 10  # per run; if more files are missing, typos are not the cause
-MAX_ENTRIES = 5000  # read per folder
+MAX_ENTRIES = 5000  # the number of directory entries to read per folder
 MIN_SIMILARITY = 0.8
 
 

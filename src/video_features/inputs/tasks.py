@@ -194,8 +194,8 @@ def iter_task_groups(
 ) -> Iterator[Task | ArchiveTasks]:
     """Yield a task for each video in this run's shard, or one `ArchiveTasks` for an archive without random access.
 
-    `choose_name` may change a task's output name. `folders` are the run's input folders; symlinks inside them are not
-    resolved in the saved paths.
+    `choose_name` may change a task's output name. `folders` are the run's input folders. Symlinks inside these folders
+    are not resolved in the video paths that are saved with the outputs.
 
     If two videos get the same output name, the first video keeps it. The second is dropped if it is the same segment of
     the same file, and gets an error otherwise.
@@ -216,7 +216,8 @@ def iter_task_groups(
     name_tasks = partial(_name_tasks, choose_name=choose_name, by_name=videos_by_name, detector=SpreadFrameDetector())
     for archive, group in groupby(_assign_shards(videos, num_shards), key=lambda entry: entry.archive):
         if archive is None:
-            # Some videos of other shards are named too, but not yielded, so that all shards agree on name clashes.
+            # Also name the videos of other shards whose names may clash with this shard's, so that all shards agree on
+            # which video keeps a name. Those videos are not yielded.
             numbered_videos = _select_videos_to_identify(group, shard, shard_name_prefixes)
             for task in name_tasks(_create_tasks(numbered_videos, run, folders)):
                 if task.index % num_shards == shard:
@@ -314,7 +315,7 @@ def _name_tasks(
 
 
 def _get_name_start(video: Video) -> str:
-    """Return a prefix of a video's output name, without accessing the file. Only equal prefixes can clash.
+    """Return a prefix of a video's output name, without accessing the file. Names that clash have the same prefix.
 
     Returns `UNKNOWN_NAME_START` if the path does not reveal a prefix.
     """

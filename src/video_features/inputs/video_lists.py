@@ -1,7 +1,7 @@
 """Reading videos and their segments from lists and tables.
 
-Text files may be UTF-8, UTF-16, or UTF-32 with a byte order mark. A line that is not UTF-8 is treated as a raw file
-name, which Linux allows, or as Windows-1252 if a file of that name exists.
+Text files may be UTF-8, or else UTF-16 or UTF-32 with a byte order mark. A line with invalid UTF-8 is used as a raw
+file name, which Linux allows. If no such file exists, the line is also tried as Windows-1252.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ log = logging.getLogger(__name__)
 
 TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
-ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration; timecodes wrap after 24 hours
+ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration: half of a timecode's 24-hour cycle
 PRECUT_MESSAGE = Message(
     "some files are already cut: each is as long as its time range, and that range extends past the end of the file, "
     "so each is read whole",
@@ -316,7 +316,7 @@ class _ListReader:
         self._uses_columns = uses_columns
         self._needs_times = needs_times
         self._allow_names = allow_names
-        # Which of "start", "end" and "length" any row has had a column for. JSON rows may differ in their keys.
+        # The time roles ("start", "end", "length") found in the rows so far. JSON rows may differ in their keys.
         self._seen_roles: set[str] = set()
         self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
         self._labeled_video = ""  # the video that a label file belongs to
@@ -625,7 +625,7 @@ class _ListReader:
     def _report_missing_time(
         self, row: TableRow, columns: dict[str, str], role: str, consequence: str, *, allow_empty: bool
     ) -> None:
-        """Warn about a time cell that holds a marker such as `NA`, or that is empty unless `allow_empty` is set."""
+        """Warn about a time cell that holds a marker such as `NA`. Without `allow_empty`, an empty cell also warns."""
         name = columns.get(role, role)
         text = cell_text(row.cells.get(name))
         if allow_empty and not text:
@@ -690,7 +690,7 @@ def _drop_range(entry: _Entry) -> _Entry:
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:
-    """Return a row's output name, or "" if it has none. In CSV, `NA` means none, except for a video `NA.mp4`."""
+    """Return a row's output name, or "" if it has none. In CSV, `NA` means no name, unless the video is `NA.mp4`."""
     cell = row.cells[column]
     is_marker = row.separator and is_missing(cell) and not isinstance(cell, TextCell)
     return "" if is_marker and cell_text(cell) != Path(path).stem else cell_text(cell)
@@ -715,7 +715,8 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
 def _to_frame_number(timecode: Timecode, origin: Timecode, base: int) -> int:
     """Convert a timecode to frames since 00:00:00:00, at `base` frames per second.
 
-    It is read as drop-frame if the video's start timecode (`origin`) is, because many editors omit the `;` mark.
+    The timecode is also read as drop-frame if the video's start timecode (`origin`) is drop-frame, because many video
+    editors omit the `;` that marks drop-frame timecodes.
     """
     is_drop_frame = timecode.is_drop_frame or origin.is_drop_frame
     return timecode._replace(is_drop_frame=is_drop_frame).to_frames(base)
@@ -777,13 +778,13 @@ class _TimecodeOrigins:
         """
         fits_from_zero = any(_to_frame_number(code, origin, base) < num_frames for code in timecodes.values())
         fits_from_origin = any(_count_elapsed_frames(code, origin, base) < num_frames for code in timecodes.values())
-        # An EDL has source timecodes by definition; other tables usually count from zero.
+        # An EDL always uses the source video's own timecodes. Other tables usually count from zero.
         if is_edl and fits_from_origin:
             return True
         if fits_from_zero:
             self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another timecode")
             return False
-        return fits_from_origin  # if neither reading fits, extraction reports the error
+        return fits_from_origin  # if neither interpretation fits, extraction reports the error
 
     def _probe_file(self, path: str, is_event: bool) -> MediaRange:
         try:

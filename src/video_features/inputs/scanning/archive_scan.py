@@ -46,7 +46,7 @@ LAST_NUMBER = re.compile(r"\d+\D*$")
 class ScannedArchive(Video):
     """An archive that was found by scanning a folder.
 
-    If it has no videos, it is skipped. An archive that the user passed explicitly fails in that case.
+    Such an archive is skipped if it has no videos. An archive that the user passed explicitly fails instead.
     """
 
 
@@ -91,8 +91,8 @@ def expand_seekable(video: Video, pattern: str | None) -> Iterable[Video]:
         return _expand_folder(video.path, member_path.name, pattern) or [video]
     if find_sequential_archive(video.path) is None:
         return expand_archive(video, pattern)
-    # A sequential archive is expanded later, while it is read. Parquet files without media that a scan found are
-    # dropped.
+    # A sequential archive is expanded later, while it is read. If a folder scan found a Parquet file that has no media
+    # columns, drop that file.
     return [] if isinstance(video, ScannedArchive) and is_plain_table(video.path) else [video]
 
 
@@ -251,7 +251,7 @@ class _MemberScan:
         """
         already_yielded = set[str]()
         if self._archive.is_sequential and not self._archive.load_cached_listing():
-            # A member is certain if it is an input whatever the rest of the archive contains.
+            # Yield the members that are inputs regardless of what the rest of the archive contains.
             for member in filter(self._is_certain, self._archive.iter_members()):
                 already_yielded.add(member.name)
                 yield get_member_location(self._location, member)

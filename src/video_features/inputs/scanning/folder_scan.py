@@ -112,8 +112,8 @@ def _scan_flat_folder(folder: Path, output_path: Location | None) -> Sequence[Pa
 def _list_if_only_videos(folder: Path) -> list[str]:
     """Return a folder's videos if all of its files are plainly named videos, or irrelevant files such as notes.
 
-    Otherwise, return an empty list. This is a shortcut for `select_inputs`, which would give the same result, but needs
-    a slow `Path` object for each video.
+    Otherwise, return an empty list. This is a fast path: `select_inputs` would give the same result, but it creates a
+    `Path` object for each video, which is slow.
     """
     names = []
     try:
@@ -255,7 +255,10 @@ def _contains_frames(folder: Path) -> bool:
 
 
 def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Location | None) -> list[Path]:
-    """Return the subfolders that contain frames. If any subfolder has videos, assume thumbnails and return none."""
+    """Return the subfolders that contain frames.
+
+    If any subfolder has videos, the images are assumed to be thumbnails, and the result is empty.
+    """
     sample = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
     if any(path.suffix.lower() in VIDEO_SUFFIXES and not is_output(path) for path in sample):
         return []
@@ -276,7 +279,7 @@ def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
 
 
 def _first_subfolders(folder: Path) -> list[Path]:
-    """Return a sample of a folder's subfolders. Only `MAX_SCANNED_ENTRIES` are read, as there may be millions."""
+    """Return the subfolders among a folder's first `MAX_SCANNED_ENTRIES` entries. There may be millions in all."""
     with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         return sorted(folder / entry.name for entry in islice(entries, MAX_SCANNED_ENTRIES) if entry.is_dir())
     return []

@@ -29,7 +29,7 @@ Positions = frozenset[int]  # the indices of a pattern's parts that the next nam
 
 
 class Glob:
-    """Like `Path.glob`, but matched one path component at a time. `*.mp4` also matches a camera's `A.MP4`.
+    """A glob that is matched one path component at a time. Suffixes ignore case, so `*.mp4` matches `A.MP4`.
 
     The state of a match is a set of positions in the pattern, because `**` can match any number of folders:
 
@@ -117,11 +117,11 @@ class FolderWalk:
     """
 
     def __init__(self, root: Path, pattern: Glob, output_path: Location | None = None, *, warns: bool = True) -> None:
-        """Walk `root` at once, and collect the matches of `pattern` in `files` and `folders`."""
+        """Walk `root` immediately, and collect the matches of `pattern` in `files` and `folders`."""
         self._warns = warns
         self.files: list[Path] = []
         self.folders: list[Path] = []
-        self.other_archives: list[Path] = []  # archives that the pattern does not match
+        self.other_archives: list[Path] = []
         self.skipped = SkippedEntries(pattern.parts)
         self.errors: list[OSError] = []
         self._pattern = pattern
@@ -208,7 +208,8 @@ class FolderWalk:
         self._linked.add(target)
         if not target.is_relative_to(self._real_start):
             return True
-        # The walk also reaches the target directly, unless a folder on the way to it is skipped.
+        # The target is inside the scanned folder, so the walk reaches it anyway. Follow the link only if a skip rule
+        # excludes a folder on the direct path to the target.
         return any(find_rule(name, is_folder=True) for name in target.relative_to(self._real_start).parts)
 
 
@@ -254,7 +255,7 @@ def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recu
     selector = Glob(pattern, recursive=recursive)
     if not selector.matches(name) or find_path_rule(name, selector.parts):
         return ScanCoverage(is_selected=False)
-    # Try each folder on the way down, and finally the video itself. These calls matter only if they raise.
+    # Check that each folder on the path is readable, and then that the video exists.
     for depth in range(len(name.parts) + 1):
         path = folder.joinpath(*name.parts[:depth])
         try:

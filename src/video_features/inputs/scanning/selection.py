@@ -82,8 +82,9 @@ class SelectionRules:
     Attributes:
         priority: The kinds of entries to try, in order. Only the first kind that is present is selected.
         previews: Which videos are skipped as previews of other files.
-        by_suffix: Whether files were classified by suffix instead of content. A file with an unknown suffix may then
-            be a video, so it takes part in the search for proxies, and is named in a warning if it is left out.
+        by_suffix: Whether files were classified by suffix instead of content. A file with an unknown suffix may then be
+            a video. Such a file is checked for being a low-resolution copy (proxy) of another video, and is named in a
+            warning if it is left out.
         root_may_be_video: Whether the listed folder is itself read as a video of frames if it has no inputs.
         applies_skip_rules: Whether text files, proxies and unfinished downloads are skipped.
     """
@@ -207,7 +208,8 @@ def _find_previews(files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[P
 def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
     """Return the videos that only illustrate or duplicate other files.
 
-    In a folder of audio files, these are animated images (cover art). Elsewhere, they are copies in rare formats.
+    In a folder of audio files, these are animated images (cover art). In other folders, they are files in a rare format
+    that have the same stem as a video in a common format.
 
     A copy such as `a.gif` or `a.vob` beside `a.mp4` would get the same output name as the original.
     """
@@ -223,7 +225,11 @@ def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
 
 
 def _find_gifs_beside_media(files: Mapping[PathT, FileKind]) -> list[PathT]:
-    """Return the GIFs beside a video of the same name, beside images, or in an archive of audio files."""
+    """Return the GIFs that are only previews.
+
+    A GIF is a preview if its folder has still images or a video with the same stem. All GIFs are previews if the
+    archive has audio files and no other videos.
+    """
     videos = _list_kind(files, "video")
     gifs = list(filter(_is_gif, videos))
     if not gifs:

@@ -114,7 +114,7 @@ PROXY_NAMES = {
     r"gl(\w{6})\.lrv": (r"gh\1", r"gx\1", r"gs\1"),  # GoPro
     r"(pro_)?lrv_(\d+_\d+)_\d\d_(\d+)\.\w+": (r"\1vid_\2_00_\3", r"\1vid_\2_10_\3"),  # Insta360
     r"sub/([^/]+)s0\d\.mp4": (r"clip/\1",),  # Sony
-    r"([^/]+\d)s03\.mp4": (r"\1",),  # the same, copied into one folder
+    r"([^/]+\d)s03\.mp4": (r"\1",),  # Sony, with proxies and originals copied into one folder
     r"prox(?:y|ies)/([^/]+?)(?:[_ .-]proxy)?\.\w+": (r"\1", r"video/\1"),  # Blackmagic, Premiere Pro, Panasonic P2
     r"([^/]+)[_ .-]proxy\.\w+": (r"\1",),
 }
@@ -177,7 +177,8 @@ def _find_intermediates(names: Sequence[str]) -> set[str]:
             downloads[match["title"]][name] = match
     confirmed = set[str]()
     for files in downloads.values():
-        # Keep `a.f100.mp4` and `a.f200.mp4` if there is no other file: a download would include audio in .m4a or .webm.
+        # Keep `a.f100.mp4` and `a.f200.mp4` if there is no other file with their title. An unfinished download would
+        # also have an audio file (.m4a or .webm).
         if len(files) > 1 and not all(map(_is_numbered_mp4, files.values())):
             confirmed.update(files)
     return suspects & confirmed

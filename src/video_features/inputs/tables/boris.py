@@ -6,7 +6,7 @@ BORIS measures time from the start of an "observation", which plays several file
     files         |-a.mp4-|------b.mp4-------|
     event              1.5===3        →  a.mp4 1.5–2 and b.mp4 0–1
 
-What an export reveals about the files depends on the version of BORIS:
+The columns that describe the video files depend on the version of BORIS:
 
     7             `Media file` is the file in which an event starts, and `Total length` covers all files
     early 8       `Source` is `player #1: a.mp4; b.mp4; `
@@ -31,7 +31,7 @@ from .columns import column_words
 
 OBSERVATION, START, STOP, DURATION = "Observation id", "Start (s)", "Stop (s)", "Duration (s)"
 OTHER_COLUMNS = ("Source", "Media file", "Media file name", "Total length", "Media duration (s)", "Time offset (s)")
-# R and spreadsheets respell the names, as in `Start..s.` or `observation_id`.
+# R and spreadsheets change the column names, as in `Start..s.` or `observation_id`, so match the names by their words.
 COLUMNS_BY_WORDS = {column_words(name): name for name in (OBSERVATION, START, STOP, DURATION, *OTHER_COLUMNS)}
 FIRST_PLAYER = re.compile(r"player #1:(.*?)(?:\|?player #\d.*)?", re.DOTALL)
 LENGTH_TOLERANCE_SECONDS = Decimal("0.5")  # players disagree on a file's duration by a few frames
@@ -95,7 +95,7 @@ class BorisConverter:
             self._warn(f"skipped {pluralize(num_point_events, 'point event')}; to use one, give it a later {STOP!r}")
 
     def _find_playlist(self, events: list[TableRow]) -> list[_File]:
-        """Return the video files of a BORIS observation, in playing order. Empty if it was annotated live."""
+        """Return the video files of a BORIS observation in playing order, or [] if it was annotated without video."""
         row = events[0]
         player = FIRST_PLAYER.fullmatch(cell_text(row.cells.get("Source")))
         durations = self._list_player_files(row, player[1]) if player else self._list_event_files(events)
@@ -139,8 +139,9 @@ class BorisConverter:
     def _measure_named_files(self, row: TableRow, names: list[str]) -> list[Decimal]:
         """Return the durations of the files in which an observation has events.
 
-        They must add up to the observation's total length. Otherwise, a file without events may shift all times by an
-        unknown amount, and SettingsError is raised. A single file gets an unlimited duration.
+        The durations must add up to the observation's total length, or SettingsError is raised: a further file without
+        events would shift the times by an unknown amount. If the observation has only one file, its duration is
+        `UNLIMITED`.
         """
         total = _get_time(row, "Total length")
         if len(names) == 1:
@@ -169,7 +170,7 @@ class BorisConverter:
         return lengths
 
     def _probe_duration(self, row: TableRow, name: str) -> Decimal | None:
-        """Return a file's duration in seconds, or None. If its path fails, also try the file name without folders."""
+        """Return a file's duration in seconds, or None. If the path cannot be opened, also try the bare file name."""
         from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
         for candidate in dict.fromkeys((name, PureWindowsPath(name).name)):

@@ -17,8 +17,8 @@ from ...messages import Hint, either
 from ...outputs.segments import is_missing
 from ...storage.paths.locations import URL_PREFIX
 
-# Extensions that show that a cell is a media path, and not a title or a label. This does not limit which files are
-# read.
+# A cell that ends in one of these extensions is a media path, and not a title or a label. Files with other extensions
+# can still be read.
 MEDIA_SUFFIX = re.compile(
     r"(?i)\.(3gp|3g2|aac|aif[fc]?|amr|apng|asf|avi|caf|divx|dv|f4v|flac|flv|gif|h26[45]|hevc|m2ts|m2v|m4a|m4v|mka|mkv|mov|mp3|mp4|mpe?g|"
     r"mts|mxf|og[agv]|opus|qt|rm|rmvb|ts|vob|wav|webm|webp|wma|wmv|y4m)$"
@@ -60,7 +60,7 @@ class TableRow(NamedTuple):
 
 
 def cell_text(cell: Any) -> str:
-    """Return a cell as a stripped string. Spreadsheets may store the name 12 as 12.0."""
+    """Return a cell as a stripped string. The float 12.0 becomes "12", since spreadsheets store such IDs as floats."""
     if isinstance(cell, float) and cell.is_integer():
         cell = int(cell)
     if cell is None or (isinstance(cell, float) and is_missing(cell)):
@@ -171,7 +171,7 @@ def parse_cell_timecode(cell: Any) -> Timecode | None:
 
 
 def try_parse_time(cell: Any) -> Decimal | None:
-    """Parse a cell leniently as a time or a number, to classify an unknown column."""
+    """Parse a cell leniently as a time or a number, and return None if it is neither."""
     try:
         return parse_cell_seconds(cell, fps=LENIENT_FPS, commas=None)
     except (ValueError, ArithmeticError):

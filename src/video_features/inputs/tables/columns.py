@@ -43,8 +43,9 @@ UNIT_WORDS = {  # in order of preference, for tables that repeat a time in sever
     "m": _words("min mins minute minutes"),
     "h": _words("h hour hours"),
 }
-# Two columns may hold the same time in two units (`start_s` 2.5, `start_ms` 2500), or two parts of one time (`start_s`
-# 2, `start_ms` 500). They hold the same time if second / first is at least this ratio in every row.
+# Two columns may hold the same time in two units (2.5 s and 2500 ms), or two parts of one time (2 s and 500 ms). This
+# maps (unit of column A, unit of column B) to a ratio. The columns hold the same time if B / A is at least that ratio
+# in every row.
 MIN_REPEAT_RATIOS = {
     ("s", ""): Decimal("0.9"),  # the same value, less 10% for rounding
     ("s", "ms"): Decimal(900),  # 1000, less 10% for rounding
@@ -56,7 +57,8 @@ TIMESTAMP_WORDS = _words("time zeit times timestamp timestamps timecode")
 TIME_WORDS = TIMESTAMP_WORDS | _words("ts segment moment interval span window range")
 RANGE_WORDS = START_WORDS.union(END_WORDS, TIME_WORDS, *UNIT_WORDS.values())  # may name a (start, end) column
 VAGUE_WORDS = _words("in out first last to s second")  # `first_trial` need not be a time
-# An unrecognized numeric column with one of these words is an error, because it may hold a start or an end.
+# If a table lacks a start or an end, an unrecognized numeric column with one of these words is an error, because it may
+# hold the missing time.
 CERTAIN_TIME_WORDS = (START_WORDS | END_WORDS | TIMESTAMP_WORDS | UNIT_WORDS["s"]) - VAGUE_WORDS
 # Words that leave a time role unchanged, as in `clip_start_time`.
 TIME_QUALIFIERS = _words("video clip event action cue t tc point mark of at the").union(
@@ -124,8 +126,8 @@ def column_words(column: str) -> frozenset[str]:
 def column_role(column: str) -> str:
     """Return a column's role, or "" if it is uncertain.
 
-    The roles are `PATH_ROLES`; "start", "end", "length" and "offset" of a segment; "when" (a timestamp, or both times
-    in one cell); "video_length"; and "fps".
+    The roles are the `PATH_ROLES`, which identify a video, a segment's "start", "end", "length" and "offset", and also
+    "video_length" and "fps". The role "when" is for a single timestamp, or for a start and an end in one cell.
     """
     words = column_words(column)
     if "fps" in words or (words & UNIT_WORDS["frames"] and words & {"rate", "per"}):
@@ -145,7 +147,7 @@ def _list_mentioned_times(words: frozenset[str]) -> list[str]:
 
 
 def _find_time_role(words: frozenset[str]) -> str:
-    """Return the role of a column whose words name exactly one time, or ""."""
+    """Return the time role, such as "start", that the words of a column name indicate, or "" if it is unclear."""
     roles = _list_mentioned_times(words)
     if len(roles) != 1 or not words.issubset(TIME_COLUMN_WORDS):
         return ""
@@ -205,7 +207,8 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
 
     Args:
         rows: The first rows, whose values help to classify the columns.
-        has_root: Whether `video_root` is set. If so, URL columns are treated as provenance and ignored.
+        has_root: Whether `video_root` is set. If so, a URL column is used only if no other column
+            identifies the videos.
         fields: The columns that a `video_root` pattern names.
 
     Raises:
@@ -216,8 +219,7 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
     except SettingsError:
         if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
             raise
-    # A table that starts with path, start_seconds and end_seconds is unambiguous, whatever its other columns are
-    # called.
+    # A table that starts with path, start_seconds and end_seconds is unambiguous, whatever other columns it has.
     columns = dict(zip(("path", "start", "end"), SEGMENT_COLUMNS, strict=True))
     return columns | {name: name for name in ("id", "fps") if name in rows[0]}
 
@@ -232,7 +234,7 @@ def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
     time_columns = _choose_time_columns(by_role, rows)
     path = _find_path_column(by_role, rows[0], fields, has_root=has_root)
     columns = {"path": path, "fps": by_role.get("fps", [""])[0], **time_columns}
-    if column_role(path) not in ("video_id", "id"):  # next to a `video_id`, `id` identifies the row
+    if column_role(path) not in ("video_id", "id"):  # otherwise, `id` is a row ID or the path, not an output name
         columns["id"] = _choose_column("id", by_role, rows)
     return {role: name for role, name in columns.items() if name}
 
@@ -240,7 +242,7 @@ def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields:
 def _list_relevant_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
     """Return the column names, without misleading columns: links to web pages, and PySceneDetect's frame numbers."""
     names = list(rows[0])
-    # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
+    # PySceneDetect writes each time both in seconds and as a 1-based frame number. Use the seconds.
     if "Scene Number" in names:
         names = [name for name in names if column_unit(name) != "frames"]
     # If another column identifies the videos, links to web pages only say where they were downloaded from.
@@ -304,7 +306,7 @@ def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) ->
 
 
 def check_units(cells: Mapping[str, Any]) -> None:
-    """Reject a time without a unit beside a time that is not in seconds, such as `start` 500 beside `end_ms` 900.
+    """Raise SettingsError if a time's unit is ambiguous: next to `end_ms`, `start` may be in seconds or in ms.
 
     `cells` is {column: cell} for the times of one segment.
     """
@@ -382,7 +384,7 @@ def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> st
 
 
 def _choose_fullest_path(texts: dict[str, str], fields: Sequence[str]) -> str:
-    """Given {column: text}, return the column whose text contains all others, as `day1/a.mp4` contains `a.mp4`.
+    """Given {column: path}, return the column whose path contains all the others, as `day1/a.mp4` contains `a.mp4`.
 
     If the columns name different files, use the column that the `video_root` pattern refers to (`fields`). Without a
     pattern, raise SettingsError.
@@ -403,7 +405,7 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
         The column that contains both times, such as 1.5-4 ("" if none), and the unknown numeric columns.
 
     Raises:
-        SettingsError: A column may contain the missing time, so ignoring it would extract too much.
+        SettingsError: A column may contain the missing start or end. Ignoring it would make the segments too long.
     """
     ranges: list[str] = []
     unknown: list[str] = []

@@ -1,6 +1,6 @@
 """Reading the files in which editors list time ranges: label files and edit decision lists.
 
-A label file (SRT, WebVTT, Audacity) has the segments of one video, and does not name it. An edit decision list
+A label file (SRT, WebVTT, Audacity) lists the segments of one video, without naming that video. An edit decision list
 (EDL, CMX 3600) names a clip for each event:
 
     number, reel, track, cut    source in   source out  record in   record out
@@ -30,7 +30,7 @@ CUE = re.compile(r"(\d+:[\d:.,]+)\s*-->\s*(\d+:[\d:.,]+)(\s.*)?")
 TIMING = re.compile(r"\s*-?\d+:[^>]*>\s*-?\d+:")  # also matches malformed cues, which must not pass as subtitle text
 MARKUP = re.compile(r"</?\w[^<>]*>")  # <i>, <v Speaker> or <00:01.500>
 AUDACITY = re.compile(r"(-?\d+[.,]\d+)\t(-?\d+[.,]\d+)(\t.*)?")
-# PySceneDetect lists the cuts above the header; some versions omit the title.
+# PySceneDetect lists the cuts in a line above the header. Some versions omit that line's "Timecode List:" prefix.
 CUT_LIST = re.compile(r'("?Timecode List:"?|"?\d\d:\d\d:\d\d\.\d{3}"?)([,;\t]\s*("?\d\d:\d\d:\d\d[.,]\d+"?)?)*')
 # {first line: format}
 UNSUPPORTED_FORMATS = {

@@ -48,7 +48,7 @@ def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | Non
 
 
 def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
-    """Return whether the table refers to external videos by path, and declares no `Video` column."""
+    """Return whether the table refers to external videos by path, and has no Hugging Face `Video` column."""
     if list_declared_columns(table.schema_arrow, "video") or not table.metadata.num_rows:
         return False
     cells = _sample_path_cells(table)

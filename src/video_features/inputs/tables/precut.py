@@ -31,7 +31,7 @@ from ..scanning.archive_scan import expand_archive, find_sequential_archive
 log = logging.getLogger(__name__)
 
 TOLERANCE_SECONDS = 0.5
-MAX_UNCUT_URLS = 8  # probing URLs is slow, so give up if none of this many first URLs looks trimmed
+MAX_UNCUT_URLS = 8  # probing URLs is slow, so stop after this many if none of them looks trimmed
 
 
 class Verdict(Enum):
@@ -43,7 +43,8 @@ class Verdict(Enum):
 def may_be_precut(segment: Segment | None, duration: float | None) -> bool:
     """Return whether a file of `duration` seconds may already be trimmed to `segment`.
 
-    The segment must end after the file does. It must also be at least as long as the file, or start after its end.
+    The segment must start after 0 s and end after the file ends. It must also be at least as long as the file, or start
+    after the file ends.
     """
     if segment is None or not segment.start or segment.end is None or duration is None:
         return False
@@ -85,7 +86,10 @@ class PrecutDetector:
             self._segments[path].add(segment)
 
     def measure_row(self, path: str, segment: Segment | None) -> float | None:
-        """Return a file's duration in seconds, or None if unknown. Skips ranges that start at 0 or have no end."""
+        """Return a file's duration in seconds, or None if it is unknown.
+
+        If the row's time range starts at 0 or has no end, the duration is not needed, and None is returned.
+        """
         if segment is None or not segment.start or segment.end is None:
             return None
         duration = self._measure_once(path)
@@ -111,12 +115,12 @@ class PrecutDetector:
             return Verdict.UNCUT
         assert segment is not None and segment.end is not None and duration is not None
         if _has_length(segment, duration):
-            # The durations match. Accept that, unless the range starts inside the file and uncut files outnumber cut
-            # files.
+            # The file is as long as the range. Treat it as trimmed, unless the range starts inside the file and the
+            # table has more untrimmed files than trimmed files.
             is_cut = segment.start >= duration or self._votes[Verdict.CUT] >= self._votes[Verdict.UNCUT]
         else:
-            # A clip may be shorter than its range if the full video ended early. Accept that only if most files are
-            # cut.
+            # A trimmed clip may be shorter than its range if the full video ended early. Assume this only if most files
+            # of the table are trimmed.
             is_short = duration < segment.end - segment.start
             is_cut = is_short and self._votes[Verdict.CUT] > self._votes.total() / 2
         return Verdict.CUT if is_cut else Verdict.UNCLEAR
@@ -126,7 +130,7 @@ class PrecutDetector:
 
         A file is "cut" if it is already trimmed to the time range in its row.
 
-        A clip that was cut at a keyframe is longer than its range, and cannot be told from a short uncut video.
+        A clip that was cut at a keyframe is longer than its range, so it looks the same as a short uncut video.
         """
         # `_votes` counts the files that look cut or uncut. Stop if no file looks cut, or if more files look uncut.
         if not self._has_found_clip or self._votes[Verdict.CUT] < max(1, self._votes[Verdict.UNCUT]):

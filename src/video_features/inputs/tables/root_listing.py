@@ -46,7 +46,8 @@ CUT_JOURNAL_NAME = ".cut.jsonl"  # marks a folder of clips that `cut` has writte
 CLIP_NAMES = (re.compile(r"(.+)_(\d+(?:\.\d+)?)_(\d+(?:\.\d+)?)"), re.compile(r"(.+)_(\d{6})"))
 KINETICS_NAME = re.compile(r"(.+)_\d{6}_\d{6}")
 
-FilesByKey = dict[Hashable, list[str]]  # each file is under its stem; clips also under (ID, start, end) or (ID, start)
+# The keys are file stems and, for trimmed clips, also (ID, start, end) or (ID, start).
+FilesByKey = dict[Hashable, list[str]]
 
 
 class RootListing:
@@ -57,7 +58,7 @@ class RootListing:
         self._has_reported_conflict = False
 
     def find(self, name: str) -> list[str]:
-        """Return the best matches of a relative path or an ID."""
+        """Return the files that best match a relative path or a video ID."""
         return self._find(name, [_get_stem(name)])
 
     def find_clips(self, name: str, start: float | None, end: float | None) -> list[str]:
@@ -88,7 +89,7 @@ class RootListing:
         return files
 
     def _warn_if_member_differs(self, name: str, file: str, members: list[str]) -> None:
-        """Warn if a name fits both a plain file and an archive member of another size."""
+        """Warn if a name matches both an unpacked file and an archive member that has a different size."""
         for member in members:
             unpacked, packed = get_fingerprint(file), get_fingerprint(member)
             if unpacked is not None and packed is not None and unpacked.size_bytes != packed.size_bytes:
@@ -154,9 +155,8 @@ class RootListing:
             return {}
         moves = self._match_missing(names, present)
         if any(Path(path).is_relative_to(self._root) for path in present):
-            # Other paths of the table exist under the root, so its folders are reliable: do not replace a missing
-            # cam1/a.mp4 with cam2/a.mp4.
-            # A move is foreign if the path and the file share only their last components.
+            # Other paths of the table exist under the root, so the table's folder names are reliable: do not replace a
+            # missing cam1/a.mp4 with cam2/a.mp4. `is_foreign` marks such matches, where only the last components agree.
             moves = [move for move in moves if not (move.is_foreign and move.is_relative)]
         present_outside_root = [path for path in present if not path.startswith(prefix)]
         moves = _drop_contested_moves(moves, present_outside_root)
@@ -190,7 +190,7 @@ class RootListing:
         return moves
 
     def _list_candidates(self, missing_paths: Iterable[str]) -> list[str]:
-        """Return the videos under the root. Archives are listed only if a missing path's stem fits no plain file."""
+        """Return the videos under the root. Archives are listed only if a missing path matches no unpacked file."""
         by_key = self._plain
         if any(_get_stem(path) not in self._plain for path in missing_paths):
             by_key = self._packed | self._plain

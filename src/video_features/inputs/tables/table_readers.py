@@ -22,7 +22,7 @@ from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, rea
 
 log = logging.getLogger(__name__)
 
-MAX_PREAMBLE_LINES = 20  # without a header or an obvious path by then, the file is read as a plain list
+MAX_PREAMBLE_LINES = 20  # a file with no header or obvious path in this many lines is read as a plain list
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
 LIST_COMMENT = re.compile(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)")  # includes M3U directives, but not `# a.mp4`
@@ -49,7 +49,7 @@ def read_text_rows(
     header, such as a title, is skipped.
 
     Args:
-        is_name: Checks whether a file with this name exists. Such a line is never a header, even if it looks like one.
+        is_name: Checks whether a file with this name exists. A line that names an existing file is never a header.
         fields: The columns that a `video_root` pattern names. A line that has them all is the header.
     """
     numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
@@ -146,7 +146,7 @@ class _TextFormatDetector:
         for pattern in HEADERLESS_FORMATS:
             if re.fullmatch(pattern, text):
                 return _read_headerless_rows(pattern, lines)
-        # Raises if the line has times or a label, but no header.
+        # Raises SettingsError if the line has times or a label, since those columns would need a header.
         _check_is_path(f"line {number}", text, self._separators)
         if looks_like_path(text):
             _check_has_no_labels([(number, line)], self._separators, self._is_name)
@@ -182,8 +182,7 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         rows = [_split_cells(text, separator) for text in texts]
         if any(len(cells) < 2 for cells in rows):
             continue
-        # Commas and spaces are common in file names, so they count as separators only if the text before them is a
-        # file.
+        # Commas and spaces are common in file names, so they count as separators only after an existing file's name.
         may_be_one_name = separator in (",", " ") or looks_like_path(texts[0])
         if may_be_one_name and not any(is_name(cells[0]) for cells in rows):
             continue
@@ -306,8 +305,8 @@ def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
         _check_record(record, names, separator)
-        # Remove the leading character that keeps spreadsheets from interpreting a cell, unless it is part of a file
-        # name.
+        # Remove the escape character that keeps spreadsheets from interpreting a cell, unless the cell names an
+        # existing file.
         values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
         padded = chain(values, repeat(""))
         yield TableRow(f"line {record.first_line}", dict(zip(names, padded, strict=False)), separator)
@@ -522,7 +521,7 @@ def _get_time_cells(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _names_video(item: Any) -> bool:
-    """Return whether a string or object identifies a video. The URL of its source page does not count."""
+    """Return whether a JSON string or object identifies a video. A link to the video's web page does not count."""
     if not isinstance(item, dict):
         return isinstance(item, str) and has_media_suffix(item)
     texts = [(name, cell) for name, cell in item.items() if isinstance(cell, str)]
