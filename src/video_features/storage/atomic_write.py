@@ -36,7 +36,7 @@ class Readable(Protocol):
 
 
 def hash_files(paths: Iterable[Readable], on_block: Callable[[], object] = lambda: None) -> str:
-    """Return the SHA-256 of the files' contents, one after another. `on_block` is called regularly while reading."""
+    """Return the SHA-256 of the files' concatenated contents. `on_block` is called after each block is read."""
     digest = hashlib.sha256()
     for path in paths:
         with path.open("rb", buffering=0) as file:
@@ -48,7 +48,7 @@ def hash_files(paths: Iterable[Readable], on_block: Callable[[], object] = lambd
 
 def temporary_path(path: Path) -> Path:
     """Return a unique temporary path next to `path`, which `remove_stale_temporaries(path)` can find again."""
-    # Not `tempfile`: only the owner can read its files, and several users may share a folder.
+    # `tempfile` is not used because only the owner can read its files, and several users may share a folder.
     return path.with_name(f"{_temporary_prefix(path)}-{uuid.uuid4().hex}.tmp")
 
 
@@ -64,7 +64,7 @@ def remove_stale_temporaries(*paths: Path) -> None:
 
 
 def remove_temporary(path: Path) -> None:
-    """Remove a temporary file or folder if it exists. Failures are only logged, so they hide no earlier error."""
+    """Remove a temporary file or folder if it exists. A failure is only logged, so it cannot mask another error."""
     try:
         if path.is_dir():
             shutil.rmtree(path)

@@ -75,7 +75,7 @@ class Storage(ABC):
 
     @abstractmethod
     def size(self, name: str) -> int | None:
-        """Return a file's size in bytes, or None if it is missing. Raises OutputError if that is unknown."""
+        """Return a file's size in bytes, or None if it is missing. Raises OutputError if it cannot be checked."""
 
     @abstractmethod
     def read(self, name: str, end: int | None = None) -> bytes:
@@ -94,7 +94,7 @@ class Storage(ABC):
         """Remove the `replaced` files, then move finished temporary files to their names.
 
         The last entry of `files` appears only after all other files are on disk, so its presence shows that the set is
-        complete. If there is only one file, it appears only after its own data is on disk.
+        complete. If `files` has a single entry, that file's data is flushed to disk before the file appears.
         """
 
     @contextmanager

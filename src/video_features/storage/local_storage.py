@@ -63,7 +63,7 @@ class LocalStorage(Storage):
         return is_folder
 
     def _is_link_cycle(self, folder: str, entry: os.DirEntry[str]) -> bool:
-        """Return whether an entry links to a folder that contains it, on disk or via symlinks already followed."""
+        """Return whether an entry is a symlink to one of its own parent folders, or to a folder on the path to it."""
         if not entry.is_symlink():
             return False
         here = (self._root / folder).resolve()

@@ -20,7 +20,7 @@ MAX_SAMPLED_FILES = 1000
 MOUNT_TABLE = Path("/proc/self/mounts")
 BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
 NETWORK_MOUNTS = ("9p", "beegfs", "ceph", "cifs", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3", "sshfs")
-UNPORTABLE_CHARACTERS = frozenset('"*:<>?\\|')  # for FAT, exFAT, NTFS and SMB
+UNPORTABLE_CHARACTERS = frozenset('"*:<>?\\|')  # forbidden in file names on FAT, exFAT, NTFS and SMB
 
 
 def read_clock(folder: Path) -> float:
@@ -80,7 +80,7 @@ def _create_probe(folder: Path, ending: str = "") -> os.stat_result:
 
 
 def get_mount_type(path: Path) -> str:
-    """Return `ext4`, `nfs4`, `rclone` and so on, or "" on other systems than Linux."""
+    """Return the type of a path's file system, such as `ext4`, `nfs4` or `rclone`, or "" if not on Linux."""
     try:
         table = os.fsdecode(MOUNT_TABLE.read_bytes())
     except OSError as error:

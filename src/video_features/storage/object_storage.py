@@ -109,7 +109,7 @@ class ObjectStorage(Storage):
 
     @cached_property
     def _small_file_options(self) -> dict[str, int]:
-        """Options for `cat_file` that turn off parallel downloads, for which s3fs first requests the file's size."""
+        """Options for `cat_file` that turn off parallel downloads, which cost s3fs an extra request for the size."""
         if hasattr(self._fs, "call_s3") and "max_concurrency" in inspect.signature(self._fs._cat_file).parameters:
             return {"max_concurrency": 1}
         return {}
@@ -191,7 +191,7 @@ class ObjectStorage(Storage):
             self.remove(unsupported)
 
     def _remove_if_match(self, etags: Mapping[str, str | None]) -> list[str]:
-        """Remove the files that still have these ETags. Return the names for which the server does not support that."""
+        """Remove the files that still have these ETags. Return the names whose conditional delete is unsupported."""
         if not hasattr(self._fs, "call_s3") or not all(etags.values()):  # conditional deletes need S3, and all ETags
             return list(etags)
         from botocore.exceptions import ParamValidationError

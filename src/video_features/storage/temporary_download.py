@@ -28,7 +28,7 @@ FOLDER_NAME = re.compile(r"video_features-(?P<host>.+)-(?P<pid>\d+)-[^-]+")
 class TemporaryDownload:
     """A lazy download: the first call fetches `url` to a temporary file, and every call returns its path.
 
-    The file is removed with this object, or at exit. An unpickled copy downloads it again.
+    The file is removed when this object is garbage-collected, or at exit. An unpickled copy downloads the file again.
     """
 
     url: str

@@ -17,7 +17,7 @@ BOM_ENCODINGS = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-# Which of the first four bytes are nonzero if the text starts with two Latin letters.
+# Detects UTF-16 text that starts with two Latin letters. Each key shows which of the first four bytes are nonzero.
 UTF16_WITHOUT_BOM: dict[tuple[bool, ...], str] = {
     (True, False, True, False): "utf-16-le",
     (False, True, False, True): "utf-16-be",

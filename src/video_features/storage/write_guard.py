@@ -1,4 +1,6 @@
-"""Keeps commands from overwriting their own inputs or unrelated files. If the destination already exists and is:
+"""Keeps commands from overwriting their own inputs or unrelated files.
+
+What happens to an existing file at the destination depends on what that file is:
 
     an input, by any spelling or link        refused
     any other file that the user names       replaced           `WriteGuard`
@@ -114,11 +116,11 @@ class WriteGuard:
                 self._inputs += item._inputs
 
     def check(self, *destinations: PathLike | None) -> None:
-        """Check files that the user has named. None is skipped.
+        """Check that the output files that the user has named can be written. A destination of None is skipped.
 
         Raises:
             SettingsError: A destination is an input, is not a file, or is given twice.
-            WriteError: Its folder is not writable.
+            WriteError: A destination's folder is not writable.
         """
         seen = set()
         for destination in destinations:
@@ -234,7 +236,7 @@ class GuardedFolder:
     """An output folder or URL in which a command may replace and remove only the files that it wrote itself.
 
     Args:
-        command: The command's name, for messages. Written files are listed in a journal named after its first word.
+        command: The command's name, for messages. Its first word also names the journal that lists the written files.
         recognize: Returns whether the command wrote a file that is not in the journal, judging by its content.
             Legacy folders and object storage have no journal.
 

@@ -91,7 +91,8 @@ def disk_cached(
         @functools.wraps(function)
         def cached(*arguments: Any) -> Any:
             key = None if unless(*arguments) else _cache_key(function, arguments, libraries)
-            # Without a key, nothing is cached. The result still goes through JSON, so that its types are the same.
+            # Without a key, nothing is cached. The result still goes through JSON, so that it has the same types as a
+            # cached result.
             if key is None:
                 return json.loads(compute(arguments))
             if key not in in_memory:

@@ -115,7 +115,7 @@ def _get_cache_path(root: Location) -> Path:
 
 
 def _open_cache_file(path: Path) -> sqlite3.Connection:
-    """Open a cache database, and reset it if it is corrupt. Also delete other databases that are long unused."""
+    """Open a cache database, and reset it if it is corrupt. Also delete databases unused for `MAX_IDLE_SECONDS`."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(0o600)  # private, because the cache may reveal features that other users must not read
     for other in path.parent.glob("*.sqlite"):

@@ -1,4 +1,4 @@
-"""A table in the user's cache folder, which many processes extend without locks, also over NFS.
+"""A cached table to which many processes can add rows without locks, even over NFS.
 
     sidecars-01798417084332960052-1f3a9c2e.zip      100,000 rows
     sidecars-01798417099120473310-77b0c1d4.zip      1 row, added later
@@ -34,8 +34,9 @@ class TableCache(Generic[Row]):
     """Rows of JSON values, keyed by their first field, an integer. A new row replaces a row with the same key.
 
     Args:
-        folder: Holds this table and related tables. Folders next to it are deleted after `MAX_IDLE_SECONDS` unused.
-        name: The start of this table's file names.
+        folder: The folder of this table and related tables. Its sibling folders are deleted once they have been unused
+            for `MAX_IDLE_SECONDS`.
+        name: The prefix of this table's file names.
     """
 
     def __init__(self, folder: Path, name: str, row_type: type[Row]) -> None:

@@ -35,7 +35,7 @@ def ssl_context() -> ssl.SSLContext:
 
     import certifi
 
-    # Not `create_default_context`: since Python 3.13 it rejects the certificates of many corporate proxies.
+    # `create_default_context` is not used: since Python 3.13, it rejects the certificates of many corporate proxies.
     if sys.platform == "darwin" or sys.platform == "win32":
         import truststore
 
@@ -63,7 +63,7 @@ def is_certificate_error(error: BaseException) -> bool:
 
 
 def get_proxy(url: str, *, with_socks: bool = False) -> urllib.parse.SplitResult | None:
-    """Return the proxy for a URL, honoring NO_PROXY. An invalid proxy raises ValueError, without its password."""
+    """Return the proxy for a URL, honoring NO_PROXY. Raises ValueError if the proxy's address is invalid."""
     from urllib.request import proxy_bypass
 
     server = urllib.parse.urlsplit(url)

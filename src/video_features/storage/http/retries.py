@@ -107,7 +107,7 @@ def call_with_retries(
 
 
 def _record_refusal(host: str, now: float) -> float:
-    """Note that a host has sent Retry-After, and return for how many seconds it has been refusing requests."""
+    """Record that a host has sent Retry-After, and return how many seconds it has been refusing requests."""
     since = _refused_since.setdefault(host, now)
     if now - since > 2 * MAX_RETRY_WAIT_SECONDS:  # the host may have recovered while this process was idle
         _refused_since[host] = now
@@ -125,7 +125,7 @@ def call_hub_with_retries(
 ) -> T:
     """Call a `huggingface_hub` function through `call_with_retries`.
 
-    With `is_download`, 408 and 429 are not retried here, because the library's download functions already do.
+    With `is_download`, HTTP 408 and 429 are not retried here, because the library's download functions retry them.
     """
     from huggingface_hub import constants
     from huggingface_hub.errors import HfHubHTTPError

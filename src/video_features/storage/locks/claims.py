@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
 RELEASE_SECONDS = 10.0
-MAX_TAKEOVERS = 3  # failed attempts to take over the same claim, before that is an error
+MAX_TAKEOVERS = 3  # raise an error after this many failed attempts to take over the same claim
 LEASE_NAME = re.compile(r"[\w-]+\.lease")
 
 
@@ -73,7 +73,7 @@ class ClaimManager:
         return any(map(os.path.lexists, self.list_claim_files(sidecars)))
 
     def poll(self) -> set[Path]:
-        """Return the claim files whose owners appear to be alive. Outputs without such a file are worth claiming.
+        """Return the claim files whose owners appear to be alive. Other outputs may be free to claim.
 
         Waiting processes call this often, so it does little I/O: it lists the folder, reads the new claim files,
         rereads one known claim file, and checks one owner's heartbeat.
@@ -147,8 +147,8 @@ class ClaimManager:
     def _start_lease(self) -> Lease:
         """Remove the leases of killed processes, and start this process's heartbeat.
 
-        A lease is a file that a process touches regularly to show that it is alive. Its `.name` companion holds the
-        lease's file name, and is the hard link target of the process's claim files.
+        A lease is a file that a process touches regularly to show that it is alive. A `.name` file next to the lease
+        contains the lease's file name. All claim files of the process are hard links to this `.name` file.
         """
         self._folder.mkdir(parents=True, exist_ok=True)
         lease_names = {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}
@@ -192,7 +192,8 @@ class ClaimManager:
         self._ownerless_since.pop(path, None)
         if self._create(path, lease):
             return True
-        # Another process may have been faster. If this keeps happening for the same owner, the removal has no effect.
+        # Another process may have claimed the output first. If that keeps happening with the same dead owner, the file
+        # system is not really removing the claim file.
         self._takeovers[path, owner] += 1
         if self._takeovers[path, owner] >= MAX_TAKEOVERS:
             raise self._explain_failed_takeover(path, "it is still there after its removal")
@@ -236,8 +237,7 @@ class ClaimManager:
     def _is_abandoned(self, path: Path, owner: str | None) -> bool:
         """Return whether the process that created a claim file has died. `owner` is the file's content."""
         if not owner:
-            # The file is being created or removed. If it stays empty for a whole lease, assume that its creator was
-            # killed.
+            # The file is being created or removed. If it stays empty for `lease_seconds`, its creator was killed.
             since = self._ownerless_since.setdefault(path, time.monotonic())
             return time.monotonic() - since >= self._lease_seconds
         self._ownerless_since.pop(path, None)

@@ -1,6 +1,7 @@
 """Inter-process locks on single files: OS file locks where supported, and otherwise lock files (see `claims`).
 
-A system lock outlives a crashed NFS client, and a suspended process keeps its locks, so every wait has a time limit.
+An OS lock outlives a crashed NFS client, and a suspended process keeps its locks. A waiting process therefore gives up
+once the lock's holder has shown no sign of life for too long.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from .leases import Lease, Wait, read_lease
 
 log = logging.getLogger(__name__)
 
-# From Lustre mounted without `flock`, and from some network file systems.
+# Lustre mounted without `flock`, and some other network file systems, return these errors.
 LOCKS_UNSUPPORTED_ERRNOS = {errno.ENOSYS, errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOLCK}
 CLAIM_SECONDS = 30.0
 LEASE_SECONDS = 120.0  # an NFS 4 server frees the locks of a crashed client after 90 s
@@ -69,8 +70,8 @@ def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
 def brief_lock(path: Path) -> Iterator[None]:
     """Lock `path` for one write to a log file.
 
-    After `BRIEF_LOCK_SECONDS`, warn and run the block without the lock. At worst that garbles a line, which readers of
-    the log skip.
+    If the lock is still taken after `BRIEF_LOCK_SECONDS`, warn and run the block without the lock. At worst, this
+    garbles a line, which readers of the log skip.
     """
     wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
     with closing(_Lock(path)) as lock:

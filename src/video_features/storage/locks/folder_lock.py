@@ -39,8 +39,8 @@ STALE_SECONDS = 1800.0  # a ticket expires after this long without a heartbeat
 def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking: bool) -> Iterator[bool]:
     """Lock a folder for the duration of the block, and yield whether that succeeded.
 
-    `lease_seconds` and `blocking` apply only to local folders. In object storage, a lock that is taken is not waited
-    for.
+    `lease_seconds` and `blocking` apply only to local folders. In object storage, this yields False instead of waiting
+    for another process to release the lock.
     """
     root = storage.local_path("")
     if root is not None:

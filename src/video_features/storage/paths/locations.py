@@ -33,7 +33,7 @@ WRONG_ENCODING_MESSAGE = (
 SYSTEM_FILES = (".ds_store", "desktop.ini", "ehthumbs.db", "thumbs.db")
 SYSTEM_FOLDERS = (".appledouble", "@eadir", "__macosx")
 EMPTY_PATH_MESSAGE = "an empty path; is a shell variable unset?"
-# Reading these may block or never end.
+# Reading a file of one of these types may block or never end.
 SPECIAL_FILES = {
     stat.S_ISFIFO: "a named pipe",
     stat.S_ISSOCK: "a socket",
@@ -52,7 +52,7 @@ def is_remote(location: str) -> bool:
 
 
 def is_absolute_anywhere(path: str) -> bool:
-    """Return whether a path is absolute on any operating system: tables and metadata move between them."""
+    """Return whether a path is absolute on Windows or POSIX, since tables and metadata may come from either."""
     return path.startswith(("/", "\\")) or path[1:3] in (":\\", ":/")
 
 
@@ -118,7 +118,7 @@ def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()
         absolute = absolute_path(path)
         if isinstance(folder, Path) and absolute != folder and absolute.is_relative_to(folder):
             address = Path(os.path.realpath(folder), absolute.relative_to(folder))
-            # `absolute_path` removes `link/..` as text, which may give another file. Check that it has not.
+            # `absolute_path` collapses `link/..` without following the link, so check that it is still the same file.
             if ".." not in path.parts or os.path.realpath(address) == os.path.realpath(path):
                 return str(address)
     return str(Path(os.path.realpath(path.parent), path.name))
@@ -160,7 +160,10 @@ def describe_special_file(mode: int) -> str:
 
 
 def is_system_file(path: str | PurePath) -> bool:
-    """Return True for OS metadata such as `._a.mp4`, `Thumbs.db` or `@eaDir/a.jpg`, relative to the input folder."""
+    """Return True for OS metadata such as `._a.mp4`, `Thumbs.db` or `@eaDir/a.jpg`.
+
+    `path` is relative to the input folder.
+    """
     *folders, name = PurePath(path).parts
     in_system_folder = any(folder.lower() in SYSTEM_FOLDERS for folder in folders)
     return in_system_folder or name.startswith("._") or name.lower() in SYSTEM_FILES

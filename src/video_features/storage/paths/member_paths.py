@@ -27,7 +27,8 @@ TAR_MEMBER = re.compile(rf"(?i)\.{TAR_EXTENSION}[/\\]")
 # The numbering that `split` and 7-Zip give to an archive's parts: `videos-00`, `videos.zip.001`, `videos_partaa`.
 PART_NAME = re.compile(r"[._-](?:part)?(\d+|[a-z]{2,3})$")
 FIRST_COUNTER = r"(?:part)?(?:0*[01]|aaa?)(?=[/\\]|$)"
-# Also matches `videos00`, which has no separator. Such parts cannot be read until the user joins them.
+# Matches the counter of an archive's first part, even without a separator, as in `videos00`. Parts without a separator
+# cannot be read until the user joins them.
 FIRST_PART_END = re.compile(r"(0*[01]|a?aa)$")
 # Matches an archive's suffix or the number of its first part. The shared leading character class speeds up the search.
 ARCHIVE_END = re.compile(rf"[._-](?:(?<=\.){ARCHIVE_EXTENSION}|{FIRST_COUNTER})")
@@ -143,7 +144,7 @@ def get_sample_path(path: str) -> str | None:
 
 
 def find_archive_format(head: bytes) -> tuple[str, str] | None:
-    """Return the name of the format that a file starts with, and the command that unpacks it."""
+    """Given a file's first bytes, return its archive format and the command that unpacks it, or None."""
     for signature, found in ARCHIVE_SIGNATURES.items():
         if re.match(signature, head, re.DOTALL):
             return found
