@@ -73,7 +73,7 @@ class ClipTask:
 
     Attributes:
         video: The source and the time range.
-        id: The name that the table asks for, if any.
+        id: The clip's name from the table's `id` column, if any.
         rows: The rows by their position in the table.
         name: The file name without its suffix, once it is assigned.
     """

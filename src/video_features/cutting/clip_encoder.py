@@ -29,7 +29,7 @@ from .clip import CutSettings, TooShort, WrittenClip
 
 log = logging.getLogger(__name__)
 
-ALPHA_CHECK_INTERVAL = 25  # check for transparency every this many frames, as it needs a conversion to RGB
+ALPHA_CHECK_INTERVAL = 25  # frames between checks for transparency, because each check converts a frame to RGB
 
 
 class VideoClipEncoder:
@@ -115,7 +115,7 @@ class VideoClipEncoder:
             pixel_aspect = get_pixel_aspect(track)
             margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
             cropped_lines = 0 if margins is None else margins.top
-            is_transparent |= track.container.is_heif  # its alpha is a separate stream
+            is_transparent |= track.container.is_heif  # HEIF stores alpha as a separate stream
         formatter = FrameFormatter(
             first,
             self._settings.frame_size,

@@ -68,7 +68,7 @@ class FileEntry(WrittenFile):
     Attributes:
         origin: [source path or URL, start, end].
         inputs: The settings that the clip was cut with, and the source's size and modification time.
-        content: The fields of `Clip` that describe the file.
+        content: The clip's actual times and number of frames, named as the fields of `Clip`.
         rows: For each table row that led to this clip, its cells other than the path and times.
     """
 
@@ -86,7 +86,8 @@ class ClipFolder:
     """A locked output folder. Use `open_clip_folder`.
 
     Attributes:
-        clips: The clips that `cut` wrote and nobody has changed, by case-folded name, in the order of metadata.csv.
+        clips: {case-folded name: entry} for the clips that `cut` wrote and that are unchanged, in the order of
+            metadata.csv.
     """
 
     def __init__(self, path: Path, guard: WriteGuard) -> None:
@@ -95,7 +96,8 @@ class ClipFolder:
         self._guard = guard
         self._journal = Journal(path / JOURNAL_NAME, FileEntry)
         self._metadata: FileEntry | None = None
-        # The journal lists every version of each file that `cut` has written. Keep the latest that matches the disk.
+        # The journal lists every version of each file that `cut` has written. Keep the latest version that matches the
+        # file on disk.
         for name, versions in self._journal.read().items():
             if Path(name).name != name:  # ignore an entry that points outside the folder
                 continue

@@ -118,7 +118,10 @@ class CopyingPass:
             self._active.append(self._waiting.popleft())
 
     def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
-        """Write a packet to a clip, and yield the result if the clip is finished or fails. None ends the input."""
+        """Write a packet to a clip, and yield the result if the clip is finished or fails.
+
+        A `packet` of None means that the source has ended.
+        """
         try:
             if copy.remuxer is None:
                 copy.remuxer = Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
@@ -141,7 +144,8 @@ class CopyingPass:
         if packet.stream.type != "video":
             remuxer.add_audio(packet)
             return
-        if packet.pts == span.first_pts and packet.is_keyframe:  # with an edit list, this may not be a keyframe
+        # With an edit list, the first packet may not be a keyframe.
+        if packet.pts == span.first_pts and packet.is_keyframe:
             self._check_keyframe(packet)
         remuxer.add_video(packet)
 

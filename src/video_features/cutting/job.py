@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
 
 WORKER = "cut"
-# Saved with each clip. A clip without it comes from an older release, and is checked for that release's bugs.
+# Saved with each clip. A clip without a revision was cut by an older release, and is checked for that release's bugs.
 REVISION = {"revision": 1}
 
 
@@ -76,17 +76,18 @@ def cut(
     """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
 
     A clip has exactly the frames that `extract` selects for its row, as H.264 with AAC audio in MP4. A source without
-    video gives FLAC files. Multichannel and float audio get a codec that keeps them, which may need MOV or WAV.
-    Files are named after the `id` column, or else the source and the times. Finished clips are skipped, and a source
-    that fails does not stop the others.
+    video gives FLAC files. Multichannel and floating-point audio get a codec that preserves their channels and levels,
+    which may need MOV or WAV. Files are named after the `id` column, or else the source and the times. Finished clips
+    are skipped, and a source that fails does not stop the others.
 
     Args:
         table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
         output: The local output folder.
         copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
-        fps: The frame rate of the clips. By default, every frame is kept at its time.
+        fps: The frame rate of the clips. By default, all frames are kept with their original timing.
         size: The shorter side in pixels, or "WIDTHxHEIGHT", which scales and then crops the center.
-        frames: Keep the first this many frames of each row. A shorter row gets no file, and is never padded.
+        frames: The number of frames to keep from the start of each row. A shorter row gets no file, and
+            is never padded.
         crf: The quality of x264, from 0 (lossless) to 51.
         preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
         audio: Keep the audio.
@@ -101,7 +102,8 @@ def cut(
             Without `prune`, a warning gives the number of such clips.
         source_fps: The frame rate of image folders and of raw streams that declare none, such as MJPEG. It also
             applies to a table that has frame numbers but no `fps` column.
-        video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
+        video_root: The folder or URL that relative paths start at. A video that was moved is searched
+            for in this folder.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
         progress: Show a progress bar on standard error.
@@ -208,8 +210,8 @@ class CutJob:
         """Yield the clips that belong to no row of the table, and that are not inputs of this run."""
         listed = {fold_name(task.name) for task in self._tasks}
         unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
-        # Keep the clips of rows whose source is unreadable, as they may be the only copy left. Such rows have no file
-        # name, so match them by id, or by source and times.
+        # Keep the clips of rows whose source is unreadable, because a clip may be the only copy left. No clip name has
+        # been assigned to such rows, so match them by id, or by source and times.
         unreadable = [clip.row for clip in self._unreadable.values()]
         ids = {fold_name(str(row.columns["id"])) for row in unreadable if "id" in row.columns}
         origins = {_describe_origin(str(row.path), row.start_seconds, row.end_seconds) for row in unreadable}

@@ -63,7 +63,7 @@ class SourceCutter:
         self._settings = settings
         self._create_path = create_path
         self._on_progress = on_progress
-        self._declared_end: Fraction | None = None  # of the video, once it is open
+        self._declared_end: Fraction | None = None  # the declared end of the video, known once it is open
         self._location = tasks[0].video.path
         self._identity = tasks[0].identity
 
@@ -99,8 +99,8 @@ class SourceCutter:
                     return "transparency"
                 return "aspect ratio" if has_container_aspect(video) else None
             audio = self._find_audio(source)
-            # Today's choice of codec shows what the audio needs. Float PCM avoids clipping. In a video, a codec other
-            # than AAC is chosen to keep all channels.
+            # The codec that this release would choose shows what older releases lost. Float PCM is chosen to avoid
+            # clipping. For a video, any other codec than AAC is chosen to keep all channels.
             codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
             if codec == "pcm_f32le":
                 return "audio levels above full scale"

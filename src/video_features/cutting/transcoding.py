@@ -106,7 +106,10 @@ class TranscodingPass:
                 self.deferred.append(task)  # left for another decoding pass
 
     def _advance(self, task: ClipTask, frame: Frame | None) -> Iterator[CutResult]:
-        """Encode a frame into a clip, and yield the result if the clip is finished or fails. None ends the input."""
+        """Encode a frame into a clip, and yield the result if the clip is finished or fails.
+
+        A `frame` of None means that the source has ended.
+        """
         encoder = self._active[task]
         try:
             if frame is not None:
