@@ -25,8 +25,9 @@ class SinkResult:
 
 @dataclass(frozen=True)
 class ExistingOutput:
-    """Metadata that a sink found under an output name. The metadata has not been compared with the run's settings yet,
-    and the files have not been checked for damage.
+    """Metadata that a sink found under an output name.
+
+    The metadata has not been compared with the run's settings yet, and the files have not been checked for damage.
 
     Attributes:
         location: The sidecar file or shard that holds the metadata.
@@ -79,8 +80,9 @@ class Sink(Protocol):
         """
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
-        """Look for array files that have no sidecar, and that `write` would replace. Call this method after `find` has
-        returned None.
+        """Look for array files that have no sidecar, and that `write` would replace.
+
+        Call this method after `find` has returned None.
 
         Raises:
             DamagedError: The arrays or their sidecar are damaged.

@@ -114,7 +114,7 @@ class QuantizingBuffer:
 
 
 class Staging:
-    """Holds one feature of one video until its sink writes it. This base class holds it in memory.
+    """Collects one video's arrays until the sink saves them. This base class keeps the arrays in memory.
 
     Attributes:
         preview: The temporary file of the flow preview, if there is one.

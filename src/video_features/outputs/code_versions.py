@@ -127,7 +127,8 @@ class CodeVersions:
         if not links:
             return provenance
         assumed = [link for link in links if link.is_assumed]
-        # The user's latest `assume_unchanged` decides which version all count as. Otherwise, the oldest link does.
+        # All linked versions are compared as one version, which is taken from the latest link that `assume_unchanged`
+        # created. Without such a link, it is taken from the oldest link.
         deciding = assumed[-1] if assumed else links[0]
         versions = frozenset(version for link in links for version in link.versions)
         return replace(provenance, linked_versions=versions, counts_as=provenance.counts_as | deciding.counts_as)

@@ -203,8 +203,8 @@ def get_colliding_names(name: str, keys: Sequence[str] = TIME_KEYS) -> list[str]
 class NameLimits:
     """The length limits of a file system, in bytes.
 
-    `name` limits a file name, and `path` limits a full path. `root` is the part of `path` that the output folder uses
-    up.
+    `name` limits a file name, and `path` limits a full path. `root` is the length of the output folder's path, which
+    counts toward the limit `path`.
     """
 
     name: int = 255  # every common file system allows this

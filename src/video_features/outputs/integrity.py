@@ -77,7 +77,8 @@ def _with_existing_extras(
 def _check_file_sizes(storage: Storage, expected_sizes: dict[str, int | None], value_files: set[str]) -> dict[str, int]:
     """Check the files whose expected size is known, and return their sizes.
 
-    The `value_files` must exist even if their size is unknown. Loading fetches them lazily, so it would not notice.
+    The `value_files` must exist even if their size is unknown. They are loaded lazily, so loading the output would not
+    reveal a missing file.
     """
     return {
         name: _check_file_size(storage, name, size)

@@ -19,7 +19,7 @@ from ..storage.atomic_write import short_hash
 # internally, even though its test inputs are fp32.
 SAME_HARDWARE_TOLERANCE = 1e-3
 OTHER_HARDWARE_TOLERANCE = 2e-2
-PART_HASH_LENGTH = 4  # short, because every sidecar file stores the hashes, and they only improve a message
+PART_HASH_LENGTH = 4  # short, because every sidecar file stores the hashes, and they are used only in an error message
 
 
 @dataclass(frozen=True)

@@ -114,9 +114,9 @@ class Provenance:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
-        fast: The original values of the settings that `fast=True` has changed. None means that the original value is
-            not recorded in metadata. Outputs are compared by the original values, because the choices of `fast` depend
-            on the machine and hardly change the features.
+        fast: The original values of the settings that `fast=True` has changed, or None without `fast`. An original
+            value of None means that the setting would not have been recorded. Outputs are compared by the original
+            values, because the choices of `fast` depend on the machine and hardly change the features.
         signatures: For a user's own model, what each stream computes for fixed inputs, by key.
         code: Set for a user's own model, except in legacy metadata.
         counts_as: Values that comparisons use in place of the actual settings, so that several versions of a user's
@@ -245,8 +245,9 @@ class TrackedModel:
 
 @dataclass(frozen=True)
 class SourceMetadata:
-    """Describes the video that was read: its path, size and hashes, which reveal later changes, and its track and time
-    range.
+    """Describes the video that was read, including its track and time range.
+
+    The path, size and hashes are used to detect later changes to the video.
 
     Attributes:
         path: The absolute path, the URL, or the hash of an array.
@@ -411,7 +412,7 @@ class OutputMetadata:
         return OWN_CODE_RUNTIME in self.runtime.values()
 
     def updated(self, source: SourceMetadata, linked: Provenance) -> OutputMetadata:
-        """Return a copy with new source metadata, in which the model counts as the same code version as in `linked`."""
+        """Return a copy with new source metadata, and with `linked.counts_as` merged into its provenance."""
         provenance = replace(self.provenance, counts_as=self.provenance.counts_as | linked.counts_as)
         return replace(self, provenance=provenance, source=source)
 

@@ -55,7 +55,8 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
     host, _, process = outcome.worker.rpartition(":")  # "host:pid"; without a worker, this process is logged
     reason = to_message(outcome.reason)
     entry = {"time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"), **outcome.as_json()}
-    if not reason.is_plain:  # keep its hints and setting names, so that each interface can spell them
+    # Keep its hints and setting names, so that they can be rendered as CLI options or as Python arguments.
+    if not reason.is_plain:
         entry["reason_parts"] = reason.as_json()
     entry["model_name"] = model
     entry.update(key)
@@ -135,7 +136,7 @@ class RunLog:
         if run.videos is None:
             self._end_file = _get_end_file(name)
             self._storage.write(self._end_file, b"")  # the list may have grown since the last run
-        # `unregister_run` may remove the file only if this call creates it.
+        # `unregister_run` may remove the run file only if it did not exist before this call.
         self._new_run_file = None if self._exists_locally(name) else name
         content["started_at"] = datetime.now(timezone.utc).isoformat()  # copying a folder changes the files' times
         self._storage.write(name, json.dumps(content).encode())

@@ -77,7 +77,7 @@ class ShardVideo:
 
     @property
     def start(self) -> int:
-        """The video's first row in its file."""
+        """The index of the video's first row in its file."""
         return int(self.listed.extra[0])
 
     @property

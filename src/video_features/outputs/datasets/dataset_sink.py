@@ -42,8 +42,8 @@ class DatasetSink:
         {root}/{feature}/{model}/{feature}-00000-1f3a9c2e.parquet                a shard
         {root}/{feature}/{model}/unpacked/parquet/{name}_{feature}.safetensors   a video that is not packed yet
 
-    An interruption therefore costs at most the video in progress. With `save_lance`, both are in
-    `{feature}.lance/data`. The keyword arguments are the same as for `FileSink`.
+    An interruption therefore costs at most the video in progress. With `save_lance`, the shards and the unpacked videos
+    are in `{feature}.lance/data`. See `FileSink` for the keyword arguments.
     """
 
     def __init__(

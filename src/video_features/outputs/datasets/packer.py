@@ -48,8 +48,9 @@ class _UnpackedVideo:
 
     @property
     def shard_fraction(self) -> float:
-        """The fraction of a shard that the video fills. Arrays and predictions have separate limits; the larger
-        fraction counts.
+        """The fraction of a shard that the video fills.
+
+        Arrays and predictions have separate size limits, and the larger of the two fractions counts.
         """
         predictions = self.video.entry.predictions or ""
         return max(self.stat.size_bytes / MAX_SHARD_BYTES, len(predictions) / MAX_SHARD_PREDICTIONS_BYTES)
@@ -195,7 +196,8 @@ class Packer:
             return None
         videos = [*shard_videos, *new_videos]
         with_rows = [video for video in videos if video.listed.num_steps]
-        # After a change of the settings, a folder of Parquet files may hold several tables. Continue the latest table.
+        # After a change of the settings, a folder may hold Parquet files with different shapes. Unify only the files
+        # that have the shapes of the latest video.
         in_latest_table = [video for video in with_rows if video.entry.schema == with_rows[-1].entry.schema]
         schema = self._find_common_schema(in_latest_table) if in_latest_table else self._read_schema(videos[0])
         for video in shard_videos:
@@ -220,8 +222,9 @@ class Packer:
         return videos
 
     def _find_common_schema(self, videos: Sequence[ShardVideo]) -> TableSchema:
-        """Return column types that hold all values in these videos' files. Only files that need a cast are read in
-        full.
+        """Return column types that hold all values in these videos' files.
+
+        Only files that need a cast are read in full.
         """
         schemas = list(self._storage.map(self._read_schema, videos))
         common = TableSchema.promote(schemas)
@@ -232,7 +235,7 @@ class Packer:
         return common
 
     def _cast_shard(self, file: str, schema: TableSchema) -> None:
-        """Replace a shard with a shard of another schema."""
+        """Replace a shard with a copy that is cast to `schema`."""
         # A video that is about to be superseded may have other shapes, and is dropped.
         videos = [video for video in self._list_latest_videos(file) if schema.has_shapes_of(video.entry)]
         if videos:
@@ -314,7 +317,7 @@ class Packer:
             root = posixpath.dirname(posixpath.dirname(without))
             data_prefix = f"{posixpath.dirname(without)}/"
             stats = self._storage.stat_files(root)
-            # The manifest is everything except the folder of the shards and hidden files.
+            # The manifest is everything except hidden files and the folder that holds the shards.
             self._storage.remove(name for name in stats if not name.startswith((data_prefix, f"{root}/.")))
         elif files:
             try:

@@ -79,7 +79,7 @@ class ShardEntry:
 
     @property
     def max_bytes(self) -> int:
-        """The size of the values in float32, the widest dtype that is saved."""
+        """The size of the values in float32. This is an upper bound, unless a user's model has 64-bit outputs."""
         return 4 * sum(math.prod(shape) for shape in self.metadata.shapes.values())
 
     @property

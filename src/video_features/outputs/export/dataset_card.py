@@ -240,7 +240,7 @@ def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles:
 
 
 def _ensure_list(value: Any) -> list[Any]:
-    """Handwritten YAML may have a single value, or none, in place of a list."""
+    """Return a YAML value as a list. Handwritten YAML may have a single value, or none, in place of a list."""
     if isinstance(value, list):
         return value
     return [] if value in (None, "", "~", "null") else [value]

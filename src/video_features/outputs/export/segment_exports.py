@@ -245,7 +245,10 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
 
 
 def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
-    """Write a subtitle file. A different existing file may be handwritten, so replacing it requires `overwrite`."""
+    """Write a subtitle file.
+
+    An existing file with other content may have been edited by hand, so replacing it requires `overwrite`.
+    """
     location = storage.location(name)
     guard.check(location)
     if not overwrite and storage.size(name) is not None and storage.read(name) != content:

@@ -108,8 +108,8 @@ class DatasetFormat:
             None if it depends on the video.
         has_schema: Whether all rows of a shard must have the same dtypes and shapes.
         data: The subfolder of the shards, if the dataset is a folder of its own such as `clip.lance`.
-        commit: For a dataset with a manifest: updates it, given the paths or URLs of all shards. All shards must then
-            share one schema.
+        commit: Updates the dataset's manifest, given the paths or URLs of all shards. None if the format has no
+            manifest. With a manifest, all shards must share one schema.
     """
 
     name: str

@@ -61,7 +61,7 @@ def _add_attribute(group: h5g.GroupID, name: str, text: str) -> None:
 
 
 def _escape_group_name(name: str) -> str:
-    """Escape `/`, or the group of the video `a/clip` would be nested in the group of the video `a`."""
+    """Escape `/`. Otherwise, the group of the video `a/clip` would be nested in the group of the video `a`."""
     return name.replace("%", "%25").replace("/", "%2F")
 
 

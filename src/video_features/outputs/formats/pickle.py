@@ -1,4 +1,4 @@
-"""Pickled arrays in `.pkl` files, as the reference tool writes them."""
+"""Pickled arrays in `.pkl` files, as v-iashin/video_features writes them."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ def probe(file: IO[bytes]) -> None:
 
 
 def _to_tensor(array: npt.NDArray[Any]) -> object:
-    """Texts become a list, as tensors cannot hold them."""
+    """Convert an array to a tensor. An array of strings becomes a list, because tensors cannot hold strings."""
     import torch
 
     if array.dtype.kind == "U":

@@ -29,13 +29,16 @@ DTYPES = {
 DTYPE_NAMES = {np.dtype(dtype): name for name, dtype in DTYPES.items()}
 ALIGNMENT = 8  # bytes of the widest dtype
 LENGTH_BYTES = 8  # a file starts with the length of its JSON header
-MIN_MAPPED_BYTES = 1 << 24  # arrays of this size in local files are memory-mapped
+MIN_MAPPED_BYTES = 1 << 24  # arrays of at least this size in local files are memory-mapped
 MAX_HEADER_BYTES = 100_000_000  # the limit of the safetensors library
 INDEX_KEY = "video_features"
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
-    """Write a shard without the library, which copies all arrays into memory. Optical flow may not fit."""
+    """Write a shard without the safetensors library.
+
+    The library copies all arrays into memory, and optical flow may be too large for that.
+    """
     named = {f"{video.name}/{key}": array for video in videos for key, array in _to_arrays(video).items()}
     # The widest dtypes come first, so that every array is aligned.
     arrays = sorted(named.items(), key=lambda item: -item[1].itemsize)

@@ -27,7 +27,8 @@ from ._base import DatasetFormat, ShardReader, VideoArrays
 INDEX_MEMBER, END_MEMBER = "__index__", "__end__"  # WebDataset readers skip such names
 HIDDEN_PREFIX = re.compile("(^|/)_(?=_)")  # some readers skip every name that starts with `__`
 TAIL_BYTES = 2 * tarfile.RECORDSIZE  # END_MEMBER lies within this many bytes of the end of a complete file
-NON_SCALE_ARRAYS = ("start_seconds", "end_seconds", "padded_frames")  # the JSON's other lists are scales
+# All other lists in a sample's JSON are int8 quantization scales.
+NON_SCALE_ARRAYS = ("start_seconds", "end_seconds", "padded_frames")
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:

@@ -27,8 +27,9 @@ VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
 class SavedOutput(ABC):
     """One feature of one video, saved in any format. Objects are cheap to create, and hashed by identity.
 
-    `OutputIndex` lists them. Arrays are read only by `load`, `iter_vectors` and, for the outputs of the reference
-    tool, by `metadata` and `num_steps`. These raise OutputError if the files are damaged or gone.
+    `OutputIndex` lists them. Arrays are read by `load`, `iter_vectors` and, for outputs without stored metadata,
+    by `metadata` and `num_steps`. Methods such as `choose_default_key` may load the arrays of a user's model too.
+    Reading raises OutputError if the files are damaged or gone.
     """
 
     # Declared only for the type checker. A real property would conflict with the field `ReferenceOutput.feature`.
@@ -55,7 +56,7 @@ class SavedOutput(ABC):
     @property
     @abstractmethod
     def stored_metadata(self) -> OutputMetadata | None:
-        """The metadata that was saved with the arrays. The reference tool saves none."""
+        """The metadata that was saved with the arrays. None for outputs of v-iashin/video_features."""
 
     @property
     def suffix(self) -> str:
@@ -179,7 +180,9 @@ class SavedOutput(ABC):
         return {}
 
     def iter_vectors(self, key: str, features: Features | None = None) -> Iterator[Vectors]:
-        """Yield the embeddings in float32 blocks of shape (n, D). Raises DamagedError for NaN or infinity.
+        """Yield the embeddings in float32 blocks of shape (n, D).
+
+        Raises DamagedError for NaN or infinity, unless a `VideoModel` computed the output.
 
         Args:
             key: The key of the array in `Features.values`.

@@ -65,15 +65,16 @@ def open_index(folder: str | PathLike[str]) -> OutputIndex:
 
 
 def load_index(folder: str | PathLike[str]) -> OutputIndex:
-    """Like `open_index`, for callers that have their own error for a folder without outputs."""
+    """Like `open_index`, but without the warning about a folder that has no outputs."""
     check_not_empty(Setting("folder"), fspath(folder))
     root = parse_location(folder)
     return OutputIndex(root, list_outputs(root))
 
 
 class OutputIndex:
-    """The videos and features that an output folder held when `open_index` was called. The video files are looked up on
-    disk only when they are needed.
+    """The videos and features that an output folder held when `open_index` was called.
+
+    The video files are looked up on disk only when they are needed.
 
     Attributes:
         root: The folder or URL.

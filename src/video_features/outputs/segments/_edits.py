@@ -31,7 +31,7 @@ class Edit:
 
     @property
     def pure_path(self) -> PurePath:
-        """Windows paths are recognized on any system, as the features may have been extracted there."""
+        """The path, parsed as a Windows path if it has a drive: the features may have been extracted on Windows."""
         return PureWindowsPath(self.path) if PureWindowsPath(self.path).drive else Path(self.path)
 
     def to_frame_range(self, fps: float) -> tuple[int, int]:

@@ -25,7 +25,7 @@ MAX_NUMBER_LENGTH = 400  # enough for any float64; `int` refuses thousands of di
 
 @dataclass(frozen=True)
 class SegmentRow:
-    """A time range of a video, with any further columns. These are attributes too, as in `hit.score`.
+    """A time range of a video, with any further columns. Columns are also attributes, as in `hit.score`.
 
     Attributes:
         path: The video's path or URL.

@@ -1,7 +1,7 @@
 """CSV in UTF-8, which is safe to open in a spreadsheet.
 
-A spreadsheet would run `=A1` as a formula, and turn `007` or `1-2` into a number or a date, and `NA` would be read as
-a missing value. Such text gets a leading apostrophe, which our reader removes:
+A spreadsheet would run `=A1` as a formula, and turn `007` or `1-2` into a number or a date. pandas would read `NA` as a
+missing value. Such text gets a leading apostrophe, which our reader removes:
 
     =A1 → '=A1      007 → '007      '=A1 → ''=A1      'tis → 'tis
 """

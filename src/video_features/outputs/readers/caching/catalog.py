@@ -1,7 +1,7 @@
 """The catalog of an output folder: the parsed metadata of its files, so that unchanged files are not opened again.
 
 It is only a cache, in the user's cache folder. Each row is tied to the size and times of its files, as in git's
-index, so deleting or damaging the catalog changes no answer.
+index, so deleting or damaging the catalog never changes a result.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ class ShardHeader(NamedTuple):
 
 
 class IntactFiles(NamedTuple):
-    """Records that an output's arrays passed the check for damage. `state` is a hash of their sizes and times then."""
+    """Records that an output's arrays passed the check for damage.
+
+    `state` is a hash of the files' sizes and timestamps at the time of the check.
+    """
 
     key: int
     state: int

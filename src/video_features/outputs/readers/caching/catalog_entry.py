@@ -57,7 +57,7 @@ class CatalogEntry(NamedTuple):
     Attributes:
         key: Changes whenever the file that holds the metadata does. 0 if the entry is not in a catalog.
         name: The output name.
-        kind_text: The JSON of `kind`. Empty for the reference tool's outputs, which have only a name.
+        kind_text: The JSON of `kind`. Empty for outputs of v-iashin/video_features, which have only a name.
         segment_key: See `get_segment_key`.
         id: In a dataset, `ShardEntry.id`.
     """

@@ -76,7 +76,7 @@ def list_outputs(
     else:
         found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
     outputs = list(islice(found, limit))
-    # Only a complete listing shows which cached entries are stale.
+    # A listing that `limit` has cut short does not show which cached entries are stale.
     is_complete_listing = len(outputs) != limit
     if is_complete_listing:
         catalog.forget_others([output.entry for output in outputs])
@@ -257,7 +257,7 @@ def _count_array_files(output: SidecarOutput) -> int:
 def _iter_outputs_without_sidecar(
     folder: CachedFolder, sidecar_entries: list[CatalogEntry], num_known_arrays: int
 ) -> Iterator[SavedOutput]:
-    """Yield the reference tool's outputs among the array files that no sidecar accounts for."""
+    """Yield the outputs of v-iashin/video_features among the array files that no sidecar accounts for."""
     suffixes = _list_array_suffixes()
     arrays = [name for name in folder.files if name.endswith(suffixes)]
     if len(arrays) == num_known_arrays:

@@ -91,7 +91,7 @@ class SidecarOutput(CatalogedOutput):
     def hash_array_states(self) -> int | None:
         """Return a hash of the sizes and times of the output's files, except for the sidecar.
 
-        None in object storage.
+        Returns None in object storage, and if a file is inaccessible or too new for its timestamp to be trusted.
         """
         if self.folder.local_path is None:
             return None
@@ -100,7 +100,8 @@ class SidecarOutput(CatalogedOutput):
 
     def _has_same_sidecar(self) -> bool:
         """Return True if one `stat` shows that the sidecar has not changed since it was cataloged."""
-        if not self.entry.key or self.folder.local_path is None:  # versions in object storage are from the listing
+        # In object storage, file versions come from a cached listing, so they would not show a later change.
+        if not self.entry.key or self.folder.local_path is None:
             return False
         return self.folder.get_catalog_key(self.sidecar_name) == self.entry.key
 

@@ -209,7 +209,8 @@ class RunGroup:
     def is_total_known(self, num_videos: int) -> bool:
         """Return whether `num_videos` is the true number of inputs, and not only a lower bound.
 
-        The total is unknown if a run stopped partway through a streamed list, unless a later run had that many videos.
+        The total is unknown if a run stopped partway through a streamed list, unless a later run had at least
+        `num_videos` inputs.
         """
         for run in self.runs:
             if run.num_videos is None:

@@ -198,7 +198,7 @@ class OutputListing:
 
     @cached_property
     def _provenances(self) -> list[tuple[Provenance, int]]:
-        """The provenance of each kind of output, with the number of its outputs."""
+        """The provenance of each distinct `OutputKind` in the folder, and how many outputs have that kind."""
         entries = [output.entry for output in self.outputs if output.entry.kind_text]
         counts = Counter(entry.kind_text for entry in entries)
         examples = {entry.kind_text: entry for entry in entries}

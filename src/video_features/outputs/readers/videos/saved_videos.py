@@ -117,7 +117,7 @@ class SavedSource:
     path: str = ""
     is_missing: bool = False
     is_former: bool = False  # the video was moved, and other outputs have its current path
-    # Set if an input table lists this file in several rows, for each of which a `VideoModel` has run: the row's ID.
+    # The ID of the input table's row, if the table lists this file in several rows and a `VideoModel` ran on each.
     row_name: str = ""
 
     @cached_property
@@ -530,7 +530,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
             successor = by_segment.setdefault((source.metadata.segment, source.row_name), source)
             if source.is_gone and successor is not source:
                 successors[source] = successor
-            elif source.is_gone:  # a time range that was not extracted again follows its file
+            elif source.is_gone:  # not extracted again after the move, so only update where its file is
                 source.path, source.is_missing, source.state = current.path, current.is_missing, current.state
     return successors
 
@@ -538,7 +538,8 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
 def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
     """Return whether two missing files with the same content were probably separate copies.
 
-    A rename keeps the modification time, and a move keeps the file name. If both differ, neither is likely.
+    A rename keeps the modification time, and a move keeps the file name. If both differ, the file was probably neither
+    renamed nor moved.
     """
     return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
 

@@ -10,9 +10,10 @@ The first matching rule decides. For a video at `/data/day1/a.mp4` with the outp
     a WebDataset key             a, for 0.tar/a.video.mp4
     a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
 
-A path at which there is a different file never matches by its name. Nor does `D:\\day2\\a.mp4` if `day2` is a folder of
-other videos, if there is a file `/data/day2/a.mp4`, or if the same table has `D:\\day1\\a.mp4`. `train/a.mp4` never
-means `val/a.mp4`. A member of an archive also has the paths that unpacking would give it.
+If the path exists and holds a different file, it never matches by name. `D:\\day2\\a.mp4` does not match the video
+above if `day2` is a folder of other videos, if a file `/data/day2/a.mp4` exists, or if the same table also has
+`D:\\day1\\a.mp4`. `train/a.mp4` never matches `val/a.mp4`. A member of an archive also matches the paths that it would
+have after unpacking.
 """
 
 from __future__ import annotations
