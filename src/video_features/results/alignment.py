@@ -60,7 +60,7 @@ def align(
             Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
             and does not normalize the result. "nearest" takes the step whose center is closest to the cell's, and the
-            earlier step in a tie; with `keyframes` or `min_change`, the step that covers the cell's center.
+            earlier step in a tie. With `keyframes` or `min_change`, it takes the step that covers the cell's center.
         missing: What to do with a cell that a feature does not cover, because it ends earlier or has a gap: raise an
             "error", "drop" the cell from all features, fill it with "nan", or repeat the "nearest" time step.
 
@@ -190,8 +190,8 @@ def _merge_metadata(named: dict[str, Features], values: Mapping[str, npt.NDArray
 class _Resampler:
     """Computes a feature's embedding for each cell of a grid. Steps may overlap, leave gaps, and come in any order.
 
-    Times are in nanoseconds, and steps are sorted by their start. With `by_start`, a mean takes the steps that start in
-    the cell, instead of weighting all by their overlap.
+    Times are in nanoseconds, and steps are sorted by their start. With `by_start`, a cell gets the unweighted mean of
+    the steps that start in it. Otherwise, the steps are weighted by their overlap with the cell.
     """
 
     def __init__(self, features: Features, cell_starts: Times, cell_ends: Times, *, by_start: bool) -> None:

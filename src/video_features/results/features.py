@@ -79,7 +79,7 @@ class Features(Generic[Array]):
         texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
             spoken.
         extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
-        warnings: One sentence for each thing in the video that this extraction repaired, skipped or found inconsistent.
+        warnings: One sentence for each problem found in the video, such as data that was repaired or skipped.
             They are not part of the saved features, so `load_features` returns none.
     """
 
@@ -203,7 +203,7 @@ class Features(Generic[Array]):
         """The values of `quality` by name, such as "sharpness", as float32 (N,). `loudness` is NaN without audio.
 
         Raises:
-            SettingsError: This is another feature.
+            SettingsError: These are not `quality` features.
         """
         if QUALITY not in self.values:
             raise SettingsError(f"{self._label} has no measures, which only {QUALITY} has; use `embeddings`")
@@ -402,9 +402,9 @@ class Outcome:
         elapsed_seconds: The time from opening the video to writing the last file.
         video_seconds: The duration of video that was read.
         error: The name of the exception class, such as "MediaError". Empty unless the status is "failed".
-        warnings: One sentence for each thing in the video that was repaired, skipped or inconsistent.
-        change: What has happened to the video since the output folder last saw it: "new", "moved" (also renamed),
-            "changed", or "" for nothing. A moved or copied video reuses saved features, and `reason` says so.
+        warnings: One sentence for each problem found in the video, such as data that was repaired or skipped.
+        change: What has happened to the video since the last run into this output folder: "new", "moved" (also
+            renamed), "changed", or "" for nothing. A moved or copied video reuses saved features, and `reason` says so.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
         fault: Where the cause of a failure lies: in the "video" or its settings, in this machine's access to "storage",
             or in the "model" and its device. In the last two cases, another machine may succeed.

@@ -45,7 +45,8 @@ MAX_WINDOW_LAYERS, MAX_DRAWN_WINDOWS = 4, 200
 # A model's input windows are drawn only if they overlap or leave gaps of more than this fraction of their hop.
 MAX_WINDOW_MISMATCH = 0.1
 ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 instead of 3
-# The smallest range of a principal component that spans all colors. It keeps a static video's noise from showing.
+# A lower limit on the range of values that is stretched over a color channel. Without it, the noise in a static video's
+# embeddings would be drawn in vivid colors.
 MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
@@ -63,8 +64,8 @@ class Lane:
         unit: The unit of the curves, such as `probability` or `pixels`.
         layers: For a lane of time ranges, such as shots or sentences: one (n, 2) array of starts and ends for each row
             of the lane. Ranges in one row do not overlap.
-        is_exact: False if bins cover several steps. Classes then show their maximum, measures their mean, and other
-            lanes the middle step.
+        is_exact: False if the bins of a curve cover several time steps. A bin then has the maximum of a class
+            probability, the mean of a quality measure, or the flow magnitude of its middle step.
     """
 
     key: str
@@ -189,7 +190,7 @@ class LaneBuilder:
         elif key in self._measurements:
             measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
             for name, measure in measures.items():
-                if not np.isnan(measure).all():  # the loudness of a video without audio
+                if not np.isnan(measure).all():  # loudness is all NaN for a video without audio
                     bin_sums = np.add.reduceat(measure, bounds[:-1] - bounds[0])
                     means = bin_sums / np.diff(bounds)
                     yield Lane(name, edges, curves={name: means}, unit=MEASURE_UNITS[name], is_exact=is_exact)
@@ -277,7 +278,7 @@ def compute_step_edges(starts: Seconds, ends: Seconds) -> Seconds:
         raise ValueError("the features are empty")
     if np.isnan(starts).any():
         raise ValueError("the features have no timestamps")
-    if np.isnan(ends).any():  # the reference tool saves no end times
+    if np.isnan(ends).any():  # v-iashin/video_features saves no end times
         last_duration = float(np.median(np.diff(starts))) if len(starts) > 1 else 1.0
         ends = np.append(starts[1:], starts[-1] + last_duration)
     return np.maximum.accumulate(np.concatenate([starts[:1], (ends[:-1] + starts[1:]) / 2, ends[-1:]]))

@@ -11,7 +11,7 @@ from matplotlib.figure import Figure
 
 class _DisplayedOnce(Figure):
     def _repr_mimebundle_(self, **options: Any) -> None:
-        """Close the figure when IPython displays it as a cell's result, or IPython would draw it a second time."""
+        """Close the figure when IPython displays it as a cell's result, so that it is not drawn a second time."""
         if "inline" in pyplot.get_backend():
             pyplot.close(self)
 

@@ -6,7 +6,8 @@ shots, and a shot gets no frame of its neighbor:
     steps     | 0 | 1 | 2 | 3 | 4 | 5 |
     shots     |    first   |  second  |        steps 0 to 2, and 3 to 5
 
-With `--keyframes`, `--frame-step` or another `--sampling`, the frame is at the start of its step, so the start decides.
+With `--keyframes`, `--frame-step` or `--sampling first|linspace`, the frame is at the start of its step, so the start
+is used in place of the midpoint.
 Times are compared in whole nanoseconds, so that rounding errors never make adjacent ranges overlap.
 """
 

@@ -53,8 +53,8 @@ TITLE = re.compile(
     r"\W*(Mrs?|Ms|Mme|Mlle|Dra?|Prof|Sra?|Srta|Hr|St|Mt|Sgt|Lt|Col|Capt|Gov|Sen|Rep|Rev|Nr|vs|e\.g|i\.e|cf"
     r"|z\.B|d\.h|bzw|vgl|sog|inkl)\."
 )
-# A period after these abbreviations ends a sentence only if a pause or a typical first word follows. It does in "in the
-# U.S. Then", but not in "the U.S. Army".
+# A period after these abbreviations ends a sentence only if a pause or a typical first word follows. For example, the
+# sentence ends in "in the U.S. Then", but not in "the U.S. Army".
 ABBREVIATION = re.compile(
     r"(.*\W)?((?:[^\W\d_]{1,2}\.)+[^\W\d_]|Inc|Ltd|Co|Corp|Bros|Jr|Gen|Ave|Blvd|Dept|Ft|etc|approx|ca|usw|evtl|ggf"
     r"|Messrs|Adm|Cmdr|Cpl|Maj|Hon|Pres|Fr|Ing|Dipl|Univ|Mio|Mrd|Str|[dhuvz])\."
@@ -154,8 +154,8 @@ def get_words(speech: FeaturesLike) -> Sequence[str]:
 def split_sentences(speech: FeaturesLike) -> list[Phrase]:
     """Group the words of `speech` into sentences.
 
-    A sentence ends at its final punctuation, or at a pause of 2 s. A sentence of over 30 s is divided at its longest
-    pauses.
+    A sentence ends at its final punctuation, or at a pause of 2 s. A sentence of over 30 s is divided, preferably at a
+    pause or a comma near its middle.
 
     Raises:
         SettingsError: The features have no texts.
