@@ -75,7 +75,7 @@ def adapt_video_processor(video_processor: Any) -> None:
 def adapt_status(status: Any) -> None:
     """Remove the legacy keywords from the reported signature of `Status`.
 
-    A legacy name normally takes the position of its current name. But a release has already had the current name,
-    `conflicting`, as a positional parameter, so that name must keep its position.
+    `extend_signature` normally gives the legacy name the parameter's position, and makes the current name keyword-only.
+    But `conflicting`, the current name, was released as a positional parameter and must stay positional.
     """
     status.Status.__signature__ = status.Status.__signature__.current

@@ -53,7 +53,10 @@ def adapt_extraction(package: Any) -> None:
 
 
 def _add_fallbacks(cls: Any, methods: Mapping[str, Callable[..., Any]]) -> None:
-    """Give a class a `__getattr__` that serves `methods` and `PREFIXED_FIELDS`, so a plug-in's own attributes win."""
+    """Give a class a `__getattr__` that provides `methods` and `PREFIXED_FIELDS`.
+
+    Python calls `__getattr__` only for missing attributes, so a plug-in's own attributes take precedence.
+    """
 
     def get_missing_attribute(self: object, name: str) -> Any:
         if name in methods:
