@@ -1,6 +1,6 @@
 """Decorators that let a current function or dataclass accept the keywords of earlier releases.
 
-A call without such a keyword goes straight to the definition.
+A call that uses no legacy keyword is passed to the decorated function unchanged.
 """
 
 from __future__ import annotations

@@ -44,5 +44,6 @@ class MessageQueue(Generic[T]):
     def _wake_one(self) -> None:
         try:
             self._wakeup.release()
-        except RuntimeError:  # already unlocked; `suppress` may be gone when a finalizer runs at exit
+        except RuntimeError:
+            # The lock is already unlocked. `suppress` is avoided, as it may be gone when a finalizer runs at exit.
             return

@@ -1,4 +1,4 @@
-"""The names of settings as options and as Python keywords. Config files and metadata use the settings' own names."""
+"""Maps settings to their command-line options and to their short aliases, such as `fps` for `extraction_fps`."""
 
 from __future__ import annotations
 

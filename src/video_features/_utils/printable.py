@@ -1,4 +1,4 @@
-"""A list and a dict that print a report in place of their items. They are pickled and dumped as the built-in types."""
+"""A list and a dict whose `repr` is a custom report. pickle and YAML save them as a plain list and dict."""
 
 from __future__ import annotations
 

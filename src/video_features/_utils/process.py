@@ -63,12 +63,12 @@ def mark_as_own_process() -> None:
 
 
 def is_own_process() -> bool:
-    """Whether this is the command or one of the package's workers, and not a program that imports the package."""
+    """Whether this process is the CLI or one of this package's workers, and not a program that imports the package."""
     return os.getpid() == _owner_pid
 
 
 def is_user_worker() -> bool:
-    """Whether the user's program started this process, probably as one of several that share the machine."""
+    """Whether this is a child process of the user's program, such as a DataLoader worker."""
     if is_own_process():
         return False
     modules = [sys.modules[name] for name in MULTIPROCESSING_MODULES if name in sys.modules]
@@ -82,7 +82,7 @@ def get_architecture() -> str:
 
 
 def available_cpus(root: Path = Path("/")) -> int:
-    """Return the number of logical CPUs that this process may use. `root` replaces the file system root."""
+    """Return the number of logical CPUs that this process may use. System files are read under `root`."""
     cpus = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
     return min(cpus, cpu_quota(root) or cpus)
 

@@ -1,4 +1,4 @@
-"""`ReadAhead`: runs an iterator in a thread, so that its consumer can do other work while it blocks."""
+"""`ReadAhead`: runs an iterator in a thread, so that the consumer can do other work while the iterator blocks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .signals import POLL_SECONDS
 
 T = TypeVar("T")
 
-# How long `stop` waits for the thread. A camera delivers its next frame in this time, and can then be released.
+# How long `stop` waits for the thread. This is long enough for a blocked read from a camera to return its next frame.
 STOP_TIMEOUT_SECONDS = 0.25
 
 
@@ -70,7 +70,7 @@ class ReadAhead(Generic[T]):
             return self._items.popleft()
 
     def _fill(self, iterator: Iterator[T]) -> None:
-        """In the background thread, move items into the bounded buffer. `_ended` receives the end or the error."""
+        """Move items into the buffer, in the background thread. Complete `_ended` when the iterator ends or raises."""
         try:
             for item in iterator:
                 with self._changed:

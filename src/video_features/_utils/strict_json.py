@@ -1,4 +1,4 @@
-"""JSON for other programs to read."""
+"""Writes standard JSON, which parsers in other languages accept."""
 
 from __future__ import annotations
 
