@@ -48,8 +48,8 @@ class ModelCard:
         shown: The models that the page describes. By default, all of them.
         shapes_are_known: False if input and output shapes depend on a checkpoint's configuration.
         step_shape: With `shapes_are_known=False`: the output shape of one time step, if all checkpoints share it.
-        colours: {value of the `colours` setting: evidence that it matches the authors' decoding of HD video}. The
-            evidence is Markdown that links to their code, and is shown after a colon. Empty for audio models.
+        colours: Maps a value of the `colours` setting to a Markdown note on why that value matches the model's training
+            data, such as a link to the authors' video decoder. Empty for audio models.
     """
 
     embedding: str
