@@ -22,7 +22,7 @@ def get_kinetics_400_labels() -> list[str]:
 
 
 def get_kinetics_710_labels(feature: str, model_name: str) -> list[str]:
-    """Return the class names, downloading them if needed. The arguments name the fetch command that errors suggest.
+    """Return the class names, downloading them if needed.
 
     The arguments are used only if the download fails: the error suggests a `weights fetch` command for this model.
     """

@@ -34,8 +34,8 @@ def build_image_transform(
     Args:
         conversion: The outcome of converting the library's transform to an `ImageTransform`.
         build_fallback: Builds the library's own transform, which needs PyTorch.
-        settings: The user's resize and crop settings. The library's own transform cannot apply them, so they raise
-            `SettingsError` if the conversion has failed.
+        settings: The user's resize and crop settings. If the conversion has failed, a non-default value raises
+            `SettingsError`, because the library's own transform cannot apply it.
     """
     try:
         fields = unwrap_conversion(conversion)

@@ -10,7 +10,7 @@ A model family is a subclass with a name, a dimension, a transform, weights and 
 
         def build_model(self, checkpoint): ...
 
-A `VideoModel` chooses its own frames and outputs.
+To choose the frames and the outputs in your own code, subclass `VideoModel` instead.
 A family that needs more control extends `get_stream_fields`. A family with several outputs overrides `get_streams`, as
 `i3d/` does for RGB and flow.
 """
@@ -80,7 +80,7 @@ class _DefaultStructure:
 
 
 class ModelFamily(ABC):
-    """A family of models. The class describes the family, and an instance one configured model.
+    """A family of models. The class describes the family, and an instance is one model with its settings.
 
     Attributes:
         name: The feature's name, as in `video-features extract NAME`. An entry point must have the same name.
@@ -93,7 +93,7 @@ class ModelFamily(ABC):
         selects_model: Whether users choose one of the checkpoints in `weights`. False if the family has only one model,
             or uses all of its checkpoints together.
         accepts_unlisted_models: Whether `published_weights` also takes names that `list_models` does not return.
-        returns_logits: Whether the module of `build_model` itself returns a pair: embeddings, and logits or None.
+        returns_logits: Whether the model's `forward` returns (embeddings, logits or None), and not only embeddings.
         structure: Facts about the model's layers, such as which submodule outputs the last feature map. Without them,
             the settings `pool` and `modules` infer these facts from a forward pass.
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
@@ -367,9 +367,9 @@ class VideoModel(ModelFamily):
     def read(self, video: VideoReader) -> Any:
         """Read from one video the data that `compute` receives as `inputs`.
 
-        In a run, another thread computes the previous video meanwhile, unless both methods use the same mutable
-        attribute or global variable. The video is closed afterwards, unless the result contains a generator or the
-        video itself.
+        This method may run while another thread calls `compute` for the previous video. The two calls do not overlap if
+        they use the same mutable attribute or global variable. The video is closed when this method returns, unless the
+        result contains a generator or the video itself.
         """
 
     @abstractmethod

@@ -123,9 +123,9 @@ ENCODER_TRAITS = {
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
     "timesformer": EncoderTraits(lambda frames: (frames - 1) * 30 / 255, has_class_token=True),
-    # Every 2nd at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1)
+    # Every 2nd frame at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1)
     "vivit": EncoderTraits(lambda frames: 12.5, has_class_token=True),
-    # Spread over 10 s (videoprism, colabs; VideoX, X-CLIP/datasets/build.py)
+    # The frames are spread evenly over 10 s (videoprism, colabs; VideoX, X-CLIP/datasets/build.py)
     "videoprism_vision_model": EncoderTraits(lambda frames: frames / 10),
     "videoprism": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
     "xclip": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
@@ -287,7 +287,7 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
 
 
 def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, window: Window, tubelet: int) -> None:
-    """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
+    """Raise SettingsError if the encoder does not support the pooling. A time step has `tubelet` frames."""
     pool = selection.pool
     # A video-text model supports only pool="embedding", and no other model supports that value.
     wants_embedding = pool == "embedding"

@@ -122,7 +122,7 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
 
     For a user's own model (a `CustomFeature`), also attach the hashes that identify the model in saved outputs.
     """
-    if isinstance(extractor, VideoExtractor):  # it has no streams to probe
+    if isinstance(extractor, VideoExtractor):  # a `VideoModel` computes its own outputs
         if isinstance(feature, CustomFeature):
             return track_model(extractor, feature)
         return extractor
@@ -167,7 +167,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
 def load_extractor(
     extractor: Extractor, run: RunSettings | None = None, feature: str | None = None, given: Iterable[str] = ()
 ) -> Extractor:
-    """Return a copy of the extractor with its models on the device of `run`, by default the best one available.
+    """Return a copy of the extractor with its models loaded on `run.device`, or else on the best device.
 
     Args:
         feature: The `CustomFeature` of a user's own model. The extractor itself stores only the feature's name.
@@ -292,7 +292,7 @@ def add_segmenting_features(
     added = {}
     feature_by_key = {segmenter: (feature_by_name or {}).get(segmenter, segmenter) for segmenter in features}
     for key, feature in feature_by_key.items():
-        # segments=sentences reaches every feature of the run, but `speech` cannot be split by its own sentences.
+        # segments=sentences applies to all features of a run, but `speech` cannot be split by its own sentences.
         if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
@@ -393,7 +393,8 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
             inherited |= rendering
         elif root:
             _warn_if_shots_ignore(rendering, saved_settings, root)
-    # The segments must come from the stream that the consumer reads, even if the saved ones came from another stream.
+    # Detect segments in the same video or audio stream that `consumer` reads, even if the saved outputs used another
+    # stream.
     for stream_setting in inherited.keys() & {"video_stream", "audio_stream"}:
         saved_settings.pop(stream_setting, None)
     return settings_class(**(inherited | saved_settings))

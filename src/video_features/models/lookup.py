@@ -361,7 +361,7 @@ def _is_checkpoint_folder(name: str) -> bool:
 
 
 def _config_path(folder: str) -> Path:
-    return Path(os.path.expanduser(folder), CONFIG_FILE)  # noqa: PTH111  # keeps an unknown `~user`
+    return Path(os.path.expanduser(folder), CONFIG_FILE)  # noqa: PTH111  # no error for a bad `~user`
 
 
 def _read_config(path: Path) -> dict[str, Any]:

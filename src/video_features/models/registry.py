@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from .base import ModelFamily
 
 ENTRY_POINT_GROUP = "video_features.families"
-# Modules whose names start with an underscore are not families either.
+# The public modules of `models` that do not define a family. Private modules are skipped automatically.
 NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
 OVERVIEW_HEADERS = ("NAME", "DIMENSION", "SIZE", "LICENSE", "FEATURE AND MODEL")
 NOT_INSTALLED = "(not installed)"

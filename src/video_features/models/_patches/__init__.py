@@ -52,7 +52,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
     def reads_patches(self) -> bool:
         """Whether patch tokens are read through the library's own API, such as timm's `forward_intermediates`.
 
-        This is False with the `modules` setting, which reads them with forward hooks instead.
+        This is False if `pool` is not set, or if `modules` is set, in which case forward hooks read the tokens.
         """
         return self.pool is not None and not self.selection.modules
 

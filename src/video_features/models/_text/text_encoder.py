@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# OpenVINO converts the model again for each input shape. To keep the shapes few, it gets one text at a time, padded to
-# 80, 160, 320, … tokens.
+# OpenVINO converts the model again for each input shape. To limit the number of shapes, texts are run one at a time.
+# Unless the tokenizer pads to a fixed length, each text is padded to 80, 160, 320, … tokens.
 MIN_PADDED_LENGTH = 80
 TORCH_BATCH_SIZE = 64
 

@@ -54,7 +54,7 @@ def _to_factory(architecture: str | ModelFactory) -> ModelFactory:
 
 
 def _split_off_classifier(model: Any) -> tuple[str, nn.Module]:
-    """Replace the model's last module with an identity, and return its name and that module."""
+    """Replace the model's last module with an identity, and return (name, removed module)."""
     name, classifier = list(model.named_children())[-1]
     setattr(model, name, nn.Identity())
     return name, classifier

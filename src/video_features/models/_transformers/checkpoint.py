@@ -125,7 +125,7 @@ class TransformersModel(ModelFamily):
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
     def warn_untested(self, architecture: str, output: str) -> None:
-        """Warn that the architecture is untested, and say which output is saved: its authors may intend another."""
+        """Warn that the architecture is untested, and name the saved output, which is only a guess."""
         cause = f"{self.name} has not been tested with the architecture {architecture}, and returns {output}"
         log_once(Message("{}: {}", self.checkpoint.name, cause, hints=[OWN_MODEL_HINT]))
 
@@ -330,7 +330,8 @@ def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
         if not isinstance(error, DownloadError):  # the repository has no such file
             _check_not_hub_adapter(location)
         raise
-    cached = _contains_any(config.parent, PROCESSOR_FILES)  # if so, do not wait for a slow Hub to check the others
+    # If one processor file is already cached, do not wait for a slow Hub to look for the other files.
+    cached = _contains_any(config.parent, PROCESSOR_FILES)
     processors = [download_if_exists(repository, file, config.parent, is_optional=cached) for file in PROCESSOR_FILES]
     if not any(processors):
         raise WeightsError(

@@ -446,7 +446,7 @@ def _register_tensor_attributes(model: nn.Module) -> None:
 
 
 def _is_unused(key: str, model_type: str) -> bool:
-    """Return whether the features do not depend on this tensor, so that it may be missing or unexpected."""
+    """Return whether a tensor has no effect on the features, so that a checkpoint may omit or add it."""
     return bool(TRAINING_ONLY_TENSORS.search(key)) or (model_type in UNUSED_POOLER_TYPES and ".pooler." in f".{key}")
 
 
@@ -515,5 +515,5 @@ class _NoLayerDrop(TorchFunctionMode):
         self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
     ) -> Any:
         if function is torch.rand and args == ([],):
-            return torch.ones([])  # above any probability of dropping the layer
+            return torch.ones([])  # a layer is dropped only if this value is below the drop probability
         return function(*args, **(kwargs or {}))

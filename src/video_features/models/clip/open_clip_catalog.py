@@ -31,7 +31,7 @@ OPENAI_ARCHITECTURES = {
 # open_clip declares no licenses.
 # {Hub repository pattern: license}, from the repositories' model cards unless a comment names another source.
 LICENSES = {
-    "timm/*.openai": "mit",  # LICENSE of https://github.com/openai/CLIP; the cards of the copies differ
+    "timm/*.openai": "mit",  # LICENSE of https://github.com/openai/CLIP; timm's model cards differ
     "timm/*.metaclip*": "cc-by-nc-4.0",
     "timm/eva*": "mit",
     "timm/*.yfcc15m": "mit",
@@ -176,7 +176,10 @@ def build_open_clip_transform(preprocessing: dict[str, Any]) -> Any:
 
 
 def check_text_library(name: str, info: ClipInfo, *, predict: bool) -> None:
-    """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed."""
+    """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed.
+
+    The tokenizer is checked only with `predict`.
+    """
     needed = info["text_model"] or (predict and info["text_tokenizer"])
     if needed and importlib.util.find_spec("transformers") is None:
         raise SettingsError(missing_extra_message(f"clip {name}", "transformers"))

@@ -32,8 +32,8 @@ class _Normalize(FeatureSettings):
 @shared_settings
 @dataclass(frozen=True, kw_only=True)
 class _FirstClip(FirstClipSettings):
-    # Redeclared so that `is_recent` treats it as a newly added setting. In an existing command such as `i3d,mine.py
-    # --first-clip`, the option then still applies only to I3D.
+    # Users' models did not have this setting in earlier releases, so `i3d,mine.py --first-clip` applied it only to I3D.
+    # Redeclaring the setting here marks it as new (see `is_recent`), so that such commands keep their meaning.
     first_clip: bool = processing_setting(False, "Extract only the first clip of each video.", group=Group.CLIPS)
 
 

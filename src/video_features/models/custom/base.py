@@ -36,7 +36,7 @@ class ModelIdentity:
         containers: The dictionaries, lists, closure cells and classes that were hashed. `noting_writes` watches them
             for changes during a forward pass. They are not sent to workers.
         digest_without_paths: The model's digest with file paths ignored, or "" if that makes no difference.
-        tensors: For a model given as a class, a digest of the weights of the PyTorch modules that it refers to.
+        tensors: For a model given as a class, a digest of the tensors and floating-point arrays that it refers to.
         rehash: For a model given as a class, computes the digest of its current state. It is not sent to workers.
     """
 
@@ -57,8 +57,8 @@ class CustomFeature(str):
     Attributes:
         load_family: Returns the family. A worker calls it on first use, because an error during unpickling could not be
             reported.
-        digest: A hash of the model's code. It is saved with the outputs, and is part of the key under which the
-            converted model is cached.
+        digest: A hash of the model's code and, for a class or an `nn.Module`, of its data. It is saved with the
+            outputs, and is part of the cache key of the model's OpenVINO conversion.
         file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
     """
 
@@ -125,6 +125,6 @@ def is_library_path(path: str | Path) -> bool:
 
 @cache
 def _list_library_folders() -> list[Path]:
-    # On Windows, the list also has the environment's root, which may hold the user's code.
+    # On Windows, `getsitepackages` also returns the environment's root, which may hold the user's code.
     installed = [folder for folder in site.getsitepackages() if folder.endswith("-packages")]
     return [Path(folder).resolve() for folder in (sysconfig.get_path("stdlib"), *installed, str(PACKAGE_FOLDER))]

@@ -33,8 +33,8 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     The metadata has hashes of the model's code and of the files that it declares, and the sizes of its windows.
     """
     identity = feature.identity
-    # Parts are the model's individual tensors and attributes. Their hashes are saved only once: with the model's
-    # results on test inputs (its signature) if there are any, or else here.
+    # `identity.parts` has a hash for each tensor, attribute or source file. To avoid saving these hashes twice, leave
+    # them out here if a stream's signature (the model's results on test inputs) already includes them.
     signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
     # If a module's results cannot be compared, a changed path is the only sign that it reads a different file.
     must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
@@ -137,7 +137,8 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         key = json.dumps([stream.key, get_recorded_settings(extractor.settings)], default=str)
         parent_signature = identity.signatures.setdefault(key, slot.signature)  # in the parent, this is its own
         if slot.signature.agrees_with(parent_signature) and _agrees_on_cpu(stream, identity, key):
-            # The two may differ by rounding. Use the same signature, so that all processes share one converted model.
+            # The signatures may differ by rounding. Use the parent's signature, because it is part of the OpenVINO
+            # cache key, which must be the same in all processes.
             slot.signature = parent_signature
             continue
         message = to_message(
@@ -161,8 +162,9 @@ def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
 
     A signature records a model's results on test inputs. It has no `samples` if those results are random.
 
-    The check is needed only if the parent process has left the test on the GPU to a worker, so that the original has
-    not been run. The parent calls this function first, which stores the original's results in `identity`.
+    The check is needed only if a worker has run the test inputs on the GPU on behalf of the parent process, because the
+    user's original module has then never been run. The parent's call stores the original's CPU results in `identity`,
+    and each worker's call compares its own results with them.
     """
     probe = stream.vf_model_slot.probe
     assert probe is not None

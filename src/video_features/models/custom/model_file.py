@@ -60,7 +60,7 @@ def open_model_file(argument: str) -> CustomFeature:
     """
     match = FILE_ARGUMENT.fullmatch(argument)
     assert match is not None
-    path = Path(os.path.realpath(os.path.expanduser(match["path"])))  # noqa: PTH111  # keeps an unknown `~user`
+    path = Path(os.path.realpath(os.path.expanduser(match["path"])))  # noqa: PTH111  # no error for a bad `~user`
     try:
         source = path.read_bytes()
     except OSError as error:

@@ -26,8 +26,8 @@ Copies = dict[int, Any]  # {id of an original object: its copy}, like the memo o
 
 def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
     """Deep-copy a module, using `copy_tensor` for its tensors. Hooks and patched methods then refer to the copy."""
-    # Copy the tensors first, so that `deepcopy` reuses these copies. By itself, it would double the GPU memory in use,
-    # and would reject computed tensors, such as the weights of `weight_norm`.
+    # Copy the tensors first, so that `deepcopy` reuses these copies. If `deepcopy` copied the tensors, it would double
+    # the GPU memory in use, and reject non-leaf tensors, such as the weights of `weight_norm`.
     copies: Copies = {}
     for parameter in module.parameters():
         copies[id(parameter)] = nn.Parameter(copy_tensor(parameter), requires_grad=False)

@@ -1,6 +1,7 @@
 """A digest of the code and data of a Python object, which is the same in every process.
 
-Hashing a pickle would not work: a pickle has memory addresses of tensors and numbers of notebook cells, but no code.
+Hashing a pickle would not work: it contains tensor addresses and notebook cell numbers, which vary between processes,
+and it omits the code of imported functions.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
 
 @contextmanager
 def ignoring_changes(feature: CustomFeature) -> Iterator[None]:
-    """Keep a model's digest the same although the `with` block changes its state, such as a random generator.
+    """Keep a model's digest unchanged if the `with` block changes the model's state, as by advancing its RNG.
 
     The model's exact state at the end of the block is registered as equivalent to the original. Anything that the user
     changes before or after the block still changes the digest.
@@ -253,7 +254,7 @@ class _ObjectHasher:
 
 def _may_be_weights(value: object) -> bool:
     if isinstance(value, np.ndarray):
-        return bool(value.dtype.kind == "f")  # integer arrays include the state of a random generator
+        return bool(value.dtype.kind == "f")  # an integer array may be the state of a random generator
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(value, torch.Tensor)
 
@@ -267,7 +268,8 @@ def _is_bulk_data(value: object) -> bool:
 
 def _is_library_class(cls: type) -> bool:
     file = getattr(sys.modules.get(cls.__module__), "__file__", None)
-    is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
+    # `__main__` holds the user's code even if its file is an installed launcher, as in a notebook.
+    is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"
     return is_installed or cls.__module__ == "builtins"
 
 

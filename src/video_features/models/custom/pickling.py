@@ -1,4 +1,4 @@
-"""Pickles a model for a worker process, with its lambdas and the classes of a notebook."""
+"""Pickles a model for a worker process, including its lambdas and any classes defined in a notebook."""
 
 from __future__ import annotations
 

@@ -60,8 +60,8 @@ def read_original_entries(container: Container) -> dict[Any, Any]:
     for key, value in (entries | previous_values).items():
         if value is not _ABSENT:
             original[key] = value
-        # A forward pass has added this list index or object key. Later passes add different keys, so ignore all the
-        # entries that follow it too.
+        # A forward pass has added this list index or other non-string key. Each later pass will add a new key, as by
+        # appending to the list, so ignore all following entries too.
         elif not isinstance(key, str):
             break
     return original

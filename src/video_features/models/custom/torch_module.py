@@ -35,7 +35,8 @@ log = logging.getLogger(__name__)
 Transform = Callable[..., Any]
 
 PROCESSOR_OUTPUTS = ("pixel_values", "input_values", "input_features")
-# A transform whose output exceeds this value uses the range 0 to 255. It is above 1, as bicubic resizing overshoots.
+# A transform whose output exceeds this value uses the range 0 to 255. The threshold is above 1, because bicubic
+# resizing can overshoot the range 0 to 1.
 MAX_UNIT_LEVEL = 2
 SAMPLE_RATES = Bounds(1000, 768_000, "it is in Hz")
 DURATIONS = Bounds(0.001, 3600, "it is in seconds")
@@ -143,7 +144,7 @@ def wrap_module(
         if isinstance(transform, nn.Module):
             transform = _take_snapshot(transform).module
         digest, identity = identify_model([module, transform], {**list_module_parts(module), "transform": transform})
-        # The transform is tried on test frames here. What it writes meanwhile must not count as a change of the model.
+        # The transform is tried on test frames here. Any state that it changes must not affect the model's digest.
         with noting_writes(identity.containers):
             preprocess = partial(_transform_audio, transform) if takes_audio else _adapt_frame_transform(transform)
             if takes_clips and transform is not None:

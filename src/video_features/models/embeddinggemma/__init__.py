@@ -78,7 +78,8 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         None,
         f"Frames per clip. With audio alone, this still sets the clip's duration.  [default: {CLIP_FRAMES}]",
         metavar="N",
-        is_recorded_by_default=False,  # readers take outputs without a `stack_size` for single frames
+        # Saved outputs without a `stack_size` are interpreted as embeddings of single frames.
+        is_recorded_by_default=False,
     )
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N", changes_model=False

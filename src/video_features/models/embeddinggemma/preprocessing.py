@@ -1,7 +1,8 @@
 """EmbeddingGemma's image and audio preprocessing in NumPy.
 
-Frames keep their aspect ratio, so their number of patches varies. Each frame is padded to the token budget, and audio
-is padded to the window, so that one converted model serves all videos.
+Frames keep their aspect ratio, so their number of patches varies. Each frame is padded to the maximum number of tokens,
+and audio to the full window length. All videos then have the same input shape, so the model is converted to OpenVINO
+only once.
 """
 
 from __future__ import annotations
@@ -90,7 +91,8 @@ class LogMelSpectrogram:
     filters: npt.NDArray[np.float64]  # (frequencies, bands)
 
     def __call__(self, samples: Floats) -> Floats:
-        padded = np.pad(samples, (self.frame_length // 2, 0))[:-1]  # the original needs one sample after each frame
+        # Drop the last sample, because transformers emits a spectrogram frame only if one more sample follows it.
+        padded = np.pad(samples, (self.frame_length // 2, 0))[:-1]
         frames = np.lib.stride_tricks.sliding_window_view(padded, self.frame_length)[:: self.hop_length]
         taper = np.hanning(self.frame_length + 1)[:-1].astype(np.float32)
         magnitudes = np.abs(np.fft.rfft(frames * taper, 2 * (len(self.filters) - 1)))

@@ -330,7 +330,8 @@ def get_rgb_window(settings: Settings) -> Window:
     is_rgb_only = settings.streams == "rgb"
     if is_rgb_only and settings.first_clip:
         return Window(settings.stack_size, settings.step_size, settings.tail)
-    spare = 1 if is_rgb_only and settings.tail == "drop" else 0  # a clip may lack the flow's extra frame
+    # Without flow, a video of exactly `stack_size` frames still yields one clip, although it lacks the extra frame.
+    spare = 1 if is_rgb_only and settings.tail == "drop" else 0
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
 
 

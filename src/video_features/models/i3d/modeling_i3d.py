@@ -3,8 +3,8 @@
 Carreira, Zisserman: Quo Vadis, Action Recognition? A New Model and the Kinetics Dataset, 2017,
 https://arxiv.org/abs/1705.07750. The weights that it loads were converted from DeepMind's by hassony2,
 https://github.com/hassony2/kinetics_i3d_pytorch, or from TF-Hub's by VideoGPT, under other names:
-https://github.com/songweige/TATS/blob/03bbce1daa3d/tats/fvd/convert_tf_pretrained.py. These are the names of
-https://github.com/piergiaj/pytorch-i3d, whose checkpoints load too.
+https://github.com/songweige/TATS/blob/03bbce1daa3d/tats/fvd/convert_tf_pretrained.py. VideoGPT uses the same tensor
+names as https://github.com/piergiaj/pytorch-i3d, whose checkpoints load too.
 """
 
 from __future__ import annotations

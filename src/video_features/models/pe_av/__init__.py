@@ -130,7 +130,7 @@ class PeAudioVideo(TransformersModel):
         return {**super().get_stream_fields(), "window": window, "collate": self.collate}
 
     def get_audio_window(self) -> AudioWindow | None:
-        """For audio alone, return windows that cover the same time as the clips would."""
+        """With `modality="audio"`, return an audio window with the same duration and stride as a video clip."""
         settings = self.settings
         if settings.modality != "audio":
             return None

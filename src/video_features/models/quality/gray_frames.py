@@ -12,8 +12,8 @@ from ...media import RGB
 
 Gray = npt.NDArray[np.uint8]
 
-# Frames are never halved to a shorter side below this many pixels. Even if black bars take up a quarter of that side,
-# more than `SHORTER_SIDE` pixels remain.
+# A frame's size is halved only while its shorter side stays at least this many pixels long. Even if black bars take up
+# a quarter of that side, more than `SHORTER_SIDE` pixels remain.
 MIN_SIDE = 360
 SHORTER_SIDE = 250  # pixels; images are measured at this size, so that videos of 360p and above are comparable
 MAX_BLACK_LEVEL = 10  # a brighter pixel (of 255) is "lit"; lossy codecs do not keep black bars at exactly 0

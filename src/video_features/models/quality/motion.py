@@ -1,6 +1,6 @@
 """Splits the change between two frames into camera motion and object motion.
 
-1. Corners are tracked from the first frame to the second. The transform that most of them follow is the camera's.
+1. Corners are tracked from the first frame to the second. The transform that fits most corners is the camera motion.
 2. The second frame is warped back by that transform. After a pan or zoom over a still image, it equals the first.
 3. Wherever the two still differ, dense optical flow gives the motion of objects.
 4. If even the flow does not make them alike, the frames are unrelated, as at a cut.
@@ -19,10 +19,11 @@ from .gray_frames import ActiveImage, Gray, get_scaled_size, resize
 
 Floats = npt.NDArray[np.float32]
 
-SHORTER_SIDE = 144  # frames are compared at this size in pixels, to which the other lengths in this file refer
+# Frames are resized to this shorter side for comparison. All pixel lengths in this file refer to the resized frames.
+SHORTER_SIDE = 144
 PATCH = (7, 7)  # differences are averaged over patches, to suppress noise
-NOISE_LEVELS = 2.5  # a patch that changes by fewer gray levels (of 255) shows only compression noise
-MISALIGNMENT = 0.15  # an edge that moves by fewer pixels shows only the error of resampling
+NOISE_LEVELS = 2.5  # a change of up to this many gray levels (of 255) is treated as compression noise
+MISALIGNMENT = 0.15  # a shift of up to this many pixels is treated as a resampling error
 # Tracked corners are kept some pixels apart, so that the camera motion is estimated from the largest area of the frame
 # and not from the most textured area.
 MAX_CORNERS, CORNER_DISTANCE = 150, 10

@@ -28,12 +28,12 @@ from .gray_frames import ActiveImage, Appearance, measure_appearance, to_active_
 from .loudness import LoudnessMeter
 from .motion import Change, measure_change
 
-# Motion is not measured between frames that are further apart. They are still images, or the timestamps have a gap.
+# Motion is ignored between frames that are more than this far apart, as in a slide show or at a timestamp gap.
 MAX_PAIR_SECONDS = 1.2
 UNRELATED_CORRELATION = 0.35  # below this, motion does not explain the change between two frames
-# A pair of frames with a lower correlation is a cut, provided that the pairs before and after it reach this value.
+# A frame pair whose correlation is below this value is a cut if both neighboring pairs are at or above this value.
 DOUBTFUL_CORRELATION = 0.55
-# A longer run of unrelated frame pairs is taken for very fast motion, and not for a series of cuts.
+# If more than this many consecutive frame pairs are unrelated, they count as very fast motion instead of cuts.
 MAX_CONSECUTIVE_CUTS = 2
 CONTEXT_FRAMES = MAX_CONSECUTIVE_CUTS + 1  # a frame's motion depends on this many frames on each side
 # If the audio of a live source falls this far behind the frames, assume that it has stopped. FFmpeg keeps the two
@@ -246,7 +246,11 @@ def _measure(frame: _MeasuredFrame, image: Future[ActiveImage], previous: Future
 
 
 def _iter_motion_rates(frames: Sequence[_MeasuredFrame]) -> Iterator[tuple[float, float, float] | None]:
-    """Yield (camera motion, object motion, frozen) for each pair of consecutive frames, or None across a cut."""
+    """Yield (camera motion, object motion, frozen) for each pair of consecutive frames, or None.
+
+    Motion is per second. None means that there is a cut between the two frames, or that their time difference is not in
+    (0, `MAX_PAIR_SECONDS`].
+    """
     changes = [frame.change or Change() for frame in frames[1:]]
     cuts = _find_cuts([change.correlation for change in changes])
     for (before, after), change, is_cut in zip(pairwise(frames), changes, cuts, strict=True):

@@ -52,7 +52,10 @@ class Hypothesis:
         return num_repeated == 0
 
     def truncate(self, num_tokens: int) -> None:
-        """Keep the first `num_tokens` tokens. The next token's probability and attention stand in for the end's."""
+        """Keep the first `num_tokens` tokens.
+
+        The log probability and the attention of the first removed token are kept, as the values of the end token.
+        """
         del self.tokens[num_tokens:]
         del self.log_probabilities[num_tokens + 1 :]
         del self.attention[num_tokens + 1 :]

@@ -30,9 +30,10 @@ CLEAR_WINDOW_PROBABILITY, CLEAR_WINDOW_SPEECH = 0.9, 3 * SAMPLE_RATE
 # The length of an utterance, in samples of speech. A shorter utterance is too short to detect its language reliably,
 # and a longer utterance may have two speakers.
 MIN_UTTERANCE, MAX_UTTERANCE = 3 * SAMPLE_RATE // 2, 5 * SAMPLE_RATE
-# Utterances are classified again on their own if screening gives the window's language a lower probability than this.
+# Utterances are encoded and classified again on their own if the first, rough estimate (`_screen`) gives the window's
+# language a probability below this value.
 SUSPECT_PROBABILITY = 0.25
-# The utterances are assigned another language if it reaches this probability.
+# Utterances that were classified again are assigned their most likely language if it has at least this probability.
 CLEAR_PROBABILITY = 0.8
 # If no language is clear and the window's language has a lower probability than this, the user gets a warning.
 DOUBTFUL_PROBABILITY = 0.05
@@ -94,7 +95,8 @@ class LanguageDetector:
                 languages.append(int(window_probs.argmax()))
                 continue
             if recording_language.index is None:
-                # The determining window is in another, unfinished batch. Waiting could deadlock, so classify it here.
+                # The window that determines the recording's language is in another, unfinished batch. Waiting for that
+                # batch could deadlock, so classify that window's audio here.
                 recording_language.index = int(self._classify_alone(recording_language.samples)[0].argmax())
             languages.append(recording_language.index)
         return languages

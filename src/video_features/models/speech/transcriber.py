@@ -71,7 +71,7 @@ class _Attempt:
 
 @dataclass(frozen=True)
 class Transcriber:
-    """Transcribes a batch of windows. A window's result has one step per word, and their probabilities (words, 1).
+    """Transcribes a batch of windows. Each result has the words' times, texts and probabilities (words, 1).
 
     Attributes:
         compute_spectrogram: Maps samples to the model's input.

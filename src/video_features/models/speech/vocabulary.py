@@ -53,11 +53,11 @@ class Vocabulary:
         return self.pieces[token].encode("latin-1")
 
     def get_language(self, token: int | None) -> str:
-        """Return the code for a language token. An English-only model has none."""
+        """Return the code for a language token. For None, as with an English-only model, return "en"."""
         return next((code for code, language_token in self.languages.items() if language_token == token), "en")
 
     def resolve_language(self, language: str) -> str:
-        """Return the code for a language's code or English name. Raises SettingsError if the model lacks it."""
+        """Convert a language name or code to its code. Raises SettingsError if a multilingual model lacks it."""
         code = self.language_names.get(language.lower(), language.lower())
         if self.languages and code not in self.languages:
             names = [name for name, code in self.language_names.items() if code in self.languages]
@@ -92,7 +92,9 @@ class TaskDefaults:
 def choose_task(
     vocabulary: Vocabulary, defaults: TaskDefaults, model: str, language: str | None, *, translate: bool
 ) -> tuple[int | None, bool]:
-    """Return the language token, or None to detect it, and whether to translate.
+    """Return the language token, and whether to translate.
+
+    The token is None if the language must be detected, or if the model has no language tokens.
 
     As in transformers, the arguments `language` and `translate` override the `language` and `task` of the generation
     config. `forced_decoder_ids` is used only if neither the arguments nor these two config keys are set.
@@ -173,7 +175,7 @@ def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     layers, heads = config.decoder_layers, config.decoder_attention_heads
     upper_heads = [[layer, head] for layer in range(layers // 2, layers) for head in range(heads)]
     declared_heads = generation.get("alignment_heads") or []
-    # Distilled models may inherit the list of their teacher, which has more layers.
+    # Distilled models may inherit the `alignment_heads` of their teacher, which has more layers.
     are_valid = bool(declared_heads) and all(layer < layers and head < heads for layer, head in declared_heads)
     suppressed = generation.get("suppress_tokens") or getattr(config, "suppress_tokens", None) or []
     return {

@@ -5,8 +5,8 @@
                                                            [────────────]
 
 A window is contiguous audio of at most 30 s that starts and ends in a pause. Audio without speech is in no window,
-since Whisper would invent text for it. Where there is no pause, windows overlap, and `WordJoiner` removes the
-duplicates.
+since Whisper would invent text for it. Where there is no pause, windows overlap, and `WordJoiner` removes the duplicate
+words.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class SpeechSplitter:
         self._num_incoming += len(samples)
         if self._num_incoming < BLOCK:
             return
-        # Fixed blocks make the windows independent of the size of the decoder's chunks.
+        # Fixed blocks make the windows independent of the size of the audio chunks that FFmpeg decodes.
         *blocks, rest = np.split(np.concatenate(self._incoming), range(BLOCK, self._num_incoming + 1, BLOCK))
         self._incoming, self._num_incoming = [rest], len(rest)
         for block in blocks:

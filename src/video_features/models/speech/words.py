@@ -26,7 +26,7 @@ from ...results.transcript import UNSPACED_CHARACTER, strip_spacing
 from .voice_activity import SAMPLE_RATE, Floats, find_runs
 
 SPOKEN_PUNCTUATION = "%&#@"
-# Overlapping windows have transcribed the same word only if their times for it differ by at most this much.
+# Equal words in two overlapping windows count as duplicates only if their times differ by at most this much.
 MAX_MATCH_SECONDS = Fraction(3, 10)
 
 Indices = npt.NDArray[np.intp]

@@ -30,7 +30,8 @@ from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
 log = logging.getLogger(__name__)
 
-# If a checkpoint does not fit, at most this many other models are tried, to suggest one. Each takes about 0.05 s.
+# If a checkpoint does not fit the model, it is compared with up to this many other models, so that the error can name
+# the right model. Each comparison takes about 0.05 s.
 MAX_CANDIDATES = 20
 
 
@@ -90,7 +91,10 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
 
 
 def _find_classifier(model: Any) -> list[str]:
-    """Return the names of the classifier's submodules, including where one would be if the model has none."""
+    """Return the names of the classifier's submodules.
+
+    The name in timm's config is included even if the model has no classifier, because a checkpoint may have one.
+    """
     kept = _copy_without_classifier(model).state_dict()
     declared = model.pretrained_cfg.get("classifier") or ()
     names = {declared} if isinstance(declared, str) else set(declared)
