@@ -81,8 +81,8 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
-        first_run_inputs: The first time that the model is used, it is converted to OpenVINO only if more than this many
-            inputs remain.
+        first_run_inputs: On its first use, the model runs in PyTorch unless more than this many inputs are expected to
+            remain, which makes converting it to OpenVINO worthwhile. With 0, it is converted from the start.
     """
 
     model: str

@@ -30,7 +30,7 @@ MAX_TIMINGS = 3  # a shape is timed this often before it is rejected, because ot
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
 # A new input shape must occur this often before it may evict a graph. A capture costs about this many passes.
 PASSES_BEFORE_EVICTION = 4
-REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest value
+REPLAY_TOLERANCE = 1e-3  # for verifying a graph: `rtol`, and `atol` as a fraction of the largest output value
 NUM_STREAMS = 32  # PyTorch hands out this many streams per GPU, round-robin
 
 _graph_by_stream: WeakValueDictionary[torch.cuda.Stream, torch.cuda.CUDAGraph] = WeakValueDictionary()

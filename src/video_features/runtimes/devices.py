@@ -222,7 +222,7 @@ def _find_unusable_amd_gpus() -> dict[str, str]:
 
 
 def may_have_gpu(root: Path | None = None) -> bool:
-    """Return False if the machine clearly has no supported, visible GPU. `root` replaces the file system root."""
+    """Return False if the machine clearly has no supported, visible GPU. System files are under `root`."""
     if sys.platform not in ("linux", "win32"):
         return True  # on macOS, only PyTorch can find out
     # PyTorch for AMD reads CUDA_VISIBLE_DEVICES only if AMD's variables are unset.
@@ -240,7 +240,7 @@ def _has_file(folder: Path, patterns: tuple[str, ...]) -> bool:
 
 
 def _has_nvidia(root: Path) -> bool:
-    """Whether Linux has an NVIDIA driver or card. Device files may not appear until its first use."""
+    """Whether Linux has an NVIDIA driver or card. Device files may not appear until the GPU is first used."""
     if (root / "proc/driver/nvidia").exists() or (root / "sys/module/nvidia").exists():
         return True
     for device in (root / "sys/bus/pci/devices").glob("*"):
@@ -301,7 +301,9 @@ def is_out_of_memory(error: BaseException) -> bool:
 
 
 def assign_gpu_processes(*, are_small: bool) -> list[str]:
-    """Return the GPU of each worker process for a run on all GPUs, given whether all its models are small.
+    """Return the GPU of each worker process, for a run on all GPUs.
+
+    `are_small` means that all models of the run are small, so that each process needs less GPU memory.
 
     A GPU gets several processes if there are enough cores and free memory, and it is not in exclusive compute mode.
     The host's RAM limits their total number. If all GPUs are full, the list is empty.

@@ -158,7 +158,7 @@ def default_memory_limit(processes: int) -> int:
 
 
 def machine_memory(root: Path = Path("/")) -> int:
-    """Return the machine's memory in bytes, or the cgroup's limit if lower. `root` replaces the file system root."""
+    """Return the machine's memory in bytes, or the cgroup's limit if lower. cgroups are read under `root`."""
     sizes = _cgroup_limits(root)
     with log_and_ignore((ValueError, OSError), log, "The physical memory is unknown"):
         sizes.append(_physical_memory())

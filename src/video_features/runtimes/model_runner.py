@@ -205,7 +205,10 @@ def starts_in_pytorch(cache_key: str, placement: Placement) -> bool:
 
 
 def may_defer_conversion(placement: Placement) -> bool:
-    """Return whether PyTorch may run a model until its conversion, which requires that `auto` selected OpenVINO."""
+    """Return whether PyTorch may run a model until the model has been converted to OpenVINO.
+
+    This requires that `runtime=auto` selects OpenVINO, and that VIDEO_FEATURES_CONVERT_FIRST is not enabled.
+    """
     if placement.runtime != "auto" or os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
         return False
     return resolve_runtime(placement) == "openvino"
@@ -227,7 +230,11 @@ def create_runtime(spec: ModelSpec, placement: Placement, model: nn.Module | Non
 
 
 def resolve_runtime(placement: Placement) -> str:
-    """Return torch, compile or openvino; for `auto`, the fastest installed. Raises SettingsError if it is unusable."""
+    """Return "torch", "compile" or "openvino". Raises SettingsError if OpenVINO is selected but cannot be used.
+
+    `auto` selects OpenVINO, if installed, for fp32 and bf16 on the CPU, unless a parent process used OpenVINO before
+    forking. Otherwise it selects PyTorch.
+    """
     device, name, precision = placement.device, placement.runtime, placement.precision
     if name == "auto":
         can_use_openvino = device.type == "cpu" and precision != "fp16" and not is_openvino_inherited()

@@ -43,10 +43,11 @@ log = logging.getLogger(__name__)
 VERSION = openvino.__version__.partition("-")[0]
 IS_X86 = platform.machine() in ("x86_64", "AMD64")
 PRECISIONS = {"fp32": openvino.Type.f32, "bf16": openvino.Type.bf16}
-# Larger batches are no faster per input, take more memory and fill less often.
+# Larger batches are no faster per input, take more memory, and need padding more often.
 MAX_BATCH_SIZES = {"fp32": 4, "bf16": BF16_FRAMES_PER_BATCH}
-# The limit is per method. Each compiled shape holds the activations of its passes: hundreds of megabytes for optical
-# flow, which has one shape per frame size. An evicted model is compiled again from the disk cache.
+# How many input shapes of each method stay compiled in memory. Each compiled model holds its activations: hundreds of
+# megabytes for optical flow, which has one shape per frame size. An evicted model is compiled again from the disk
+# cache.
 MAX_COMPILED_SHAPES = 4
 
 
@@ -142,7 +143,7 @@ class OpenVinoRuntime:
         return self._infer(method, stack_inputs(inputs, stack_arrays))
 
     def _infer(self, method: str, batch: Any) -> list[Array] | None:
-        """Return a method's float32 outputs, or None if OpenVINO cannot run the model."""
+        """Return a method's float32 outputs, or None if the OpenVINO model is not ready yet or has failed."""
         leaves = list(iter_leaves(batch))
         idle_requests = self._get_requests(method, batch, leaves)
         if idle_requests is None:

@@ -167,7 +167,7 @@ def _describe_layer(node: Node) -> Layer:
 
 
 def _is_profitable(layer: Layer, nodes: Sequence[Node]) -> bool:
-    """Return whether computing the layer in tiles is cheaper than the convolutions that it would replace.
+    """Return whether a Winograd convolution is clearly cheaper than the convolutions `nodes` that it would replace.
 
     Costs are counted in multiplications.
     """

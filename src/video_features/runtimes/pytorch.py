@@ -35,7 +35,7 @@ CHANNELS_LAST_FORMATS = {4: torch.channels_last, 5: torch.channels_last_3d}
 
 
 class TorchRuntime:
-    """A `Runtime` that runs one pass at a time, on all threads.
+    """A `Runtime` that runs one forward pass at a time. On the CPU, each pass uses all cores of the process.
 
     Half precision uses autocast, which casts weights and activations in every call. That slows down a model whose time
     goes into launching kernels. If such a model is accurate without autocast, it sets `runs_in_pure_fp16`, and its

@@ -1,6 +1,6 @@
 """The number of cores to use, and a process's two thread pools: preprocessing and inference.
 
-A separate thread decodes. PyTorch's thread count is set only if it is already imported.
+Videos are decoded outside these pools. PyTorch's thread count is set only if PyTorch is already imported.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ class ThreadPools:
 def plan_concurrency(threads: int, *, are_long: bool) -> tuple[int, int]:
     """Return the number of concurrent forward passes on `threads` cores, and the cores per pass.
 
-    With `are_long`, half as many passes run at once, each on twice as many cores. A video then has only a few slow
-    passes, and the last pass would otherwise leave most cores idle.
+    `are_long` means that a video needs only a few slow passes. Half as many passes then run at once, each on twice as
+    many cores, because the last pass would otherwise leave most cores idle.
     """
     passes = min(threads, MAX_CONCURRENT_PASSES)
     if are_long:
@@ -134,6 +134,8 @@ def use_all_cores() -> None:
 @contextmanager
 def limit_torch_threads(*, fixes_cores: bool = True) -> Iterator[None]:
     """Within the block, set PyTorch's thread count to `get_num_cores()`.
+
+    In the main thread of a user's child process, such as a DataLoader worker, the thread count is always 1.
 
     Args:
         fixes_cores: If False, keep the current thread count. Pass False until the device has been chosen, because the
@@ -228,7 +230,7 @@ def _usable_cores() -> int:
 
 
 def _physical_cores(root: Path = Path("/")) -> int | None:
-    """Return the number of usable physical cores, or None if unknown. `root` replaces the file system root."""
+    """Return the number of usable physical cores, or None if unknown. System files are read under `root`."""
     if sys.platform == "linux":
         folder = root / "sys/devices/system/cpu"
         with log_and_ignore(OSError, log, "Counting logical cores as physical ones"):
