@@ -187,8 +187,9 @@ def load_state_dict_strict(
 ) -> None:
     """Load a state dict as strictly as PyTorch's `load_state_dict(strict=True)`, with a more helpful error.
 
-    Every key and shape must match, except where a layer accepts its older forms: BatchNorm, for example, loads without
-    `num_batches_tracked`. The keys may share a prefix, such as `backbone.`; tensors outside it are ignored.
+    Every key and shape must match, unless a layer supports checkpoints of older PyTorch versions: BatchNorm, for
+    example, loads without `num_batches_tracked`. The keys may share a prefix, such as `backbone.`, in which case
+    tensors without that prefix are ignored.
 
     Args:
         model: The model to load into.
@@ -222,7 +223,8 @@ def load_state_dict_strict(
     if backbone_problems:
         hint = "" if others is None else others.hint(state, saved_name, aliases, ignored)
         raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems))
-    # Only the classifier has failed to load. That is an error if the run needs it, by its saved name or our name.
+    # Only the classifier has failed to load. That is an error only if the run uses the classifier. The `modules`
+    # setting may refer to it by its name in the checkpoint or in the model, so check both names.
     own_names = [name.rpartition(".")[0] for name in model.state_dict() if is_within(saved_name(name), ignored)]
     check_classifier_unused(path, [*classifier, *own_names], problems)
 

@@ -128,7 +128,7 @@ def _fetch_rest(url: str, part: Path) -> bool:
     except urllib.error.HTTPError as error:
         if error.code != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
             raise
-        # The server has no bytes after `offset`, so `part` is complete or too long. The checksum will show which.
+        # The server has no bytes after `offset`, so `part` is complete or too long. The caller verifies it.
         error.close()
         return True
     with response:

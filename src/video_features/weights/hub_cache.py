@@ -58,8 +58,8 @@ def find_in_hub_cache(repository: str, filenames: tuple[str, ...], revision: str
 def sha256_in_name(path: Path) -> str:
     """Return a file's SHA-256 from the name of its blob in the Hub cache, or "" if it has no such name.
 
-    The symlinks may be snapshots/COMMIT/net.bin → blobs/SHA256 → ../blobs/ab/ab…. The last name is another kind of
-    hash, and is recognized by its two-character folder and skipped.
+    The symlinks may be snapshots/COMMIT/net.bin → blobs/SHA256 → ../blobs/ab/ab…. The final target is named after a
+    different kind of hash, so it is skipped. It is recognized by its folder, which is named after the first two digits.
     """
     names = (file.name for file in _symlink_chain(path) if file.parent.name != file.name[:2])
     return next((name for name in names if re.fullmatch("[0-9a-f]{64}", name)), "")

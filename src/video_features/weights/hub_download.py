@@ -202,7 +202,7 @@ def _locking_download(repository: str, filename: str) -> Iterator[None]:
             folder.mkdir(parents=True, exist_ok=True)
             stack.enter_context(file_lock(folder / f"{short_hash(filename, 16)}.lock"))
         except OSError as error:
-            if error.errno == errno.EDEADLK:  # the lock's holder has stopped without releasing it
+            if error.errno == errno.EDEADLK:  # `file_lock` gave up, because the lock's holder is unresponsive
                 raise
             log.debug("Downloading without a lock: %s", error)  # a read-only cache may have the file
         for lock in folder.glob("*.soft"):  # without `flock`, the library's lock outlives a killed process

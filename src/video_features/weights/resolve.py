@@ -120,7 +120,7 @@ class LocalWeights:
     Attributes:
         path: The file, the folder or, for a sharded checkpoint, its index.
         sha256: The file's SHA-256 in hex or, for a folder or a sharded checkpoint, a combined hash of the files.
-        record: The spec that it was resolved from.
+        record: The `Weights` that describe the checkpoint's source.
     """
 
     path: Path

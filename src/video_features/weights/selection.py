@@ -258,7 +258,7 @@ def _list_prefixes(name: str) -> list[str]:
 
 
 def _to_key(prefix: str, candidates: Sequence[str]) -> str:
-    """Return the shortest `weights_key` that tells `prefix` from the other candidates, such as `teacher`."""
+    """Return the shortest `weights_key` that selects `prefix` but no other candidate, such as `teacher`."""
     others = [other for other in candidates if other != prefix]
     unique = (start for start in _list_prefixes(prefix) if not any(other.startswith(start) for other in others))
     given = (_options.get().key or "").removesuffix(".")

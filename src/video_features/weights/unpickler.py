@@ -1,4 +1,4 @@
-"""Reads the pickle-based checkpoint formats, without importing or calling anything that a file names.
+"""Reads the pickle-based checkpoint formats, without executing arbitrary code from the file.
 
     PyTorch 1.6 and later   zip: NAME/data.pkl, and NAME/data/KEY for each storage
     TorchScript             the same with a tree of modules in data.pkl, and their source in NAME/code/
@@ -6,7 +6,9 @@
                             number of elements as int64, and the elements
     Caffe2                  one pickle of NumPy arrays
 
-A pickle is a sequence of function calls. Here each call is only recorded, as a `PickledObject`:
+A zip checkpoint is first tried with `torch.load(weights_only=True)`. All other files, and checkpoints that PyTorch
+rejects, are read by this module's unpickler. It records each function call in the pickle as a `PickledObject`, instead
+of executing the call:
 
     torch._utils._rebuild_tensor_v2(storage, 0, (64, 3), (3, 1), …)   in the file
     PickledObject(name="torch._utils._rebuild_tensor_v2", args=(…))    after `unpickle`
