@@ -100,7 +100,7 @@ class SourceCutter:
                 return "aspect ratio" if has_container_aspect(video) else None
             audio = self._find_audio(source)
             # The codec that this release would choose shows what older releases lost. Float PCM is chosen to avoid
-            # clipping. For a video, any other codec than AAC is chosen to keep all channels.
+            # clipping. For a video, a codec other than AAC is chosen to keep all channels.
             codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
             if codec == "pcm_f32le":
                 return "audio levels above full scale"

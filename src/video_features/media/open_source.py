@@ -44,7 +44,8 @@ def open_source(
     Args:
         source: Path of a video, an audio file or an image folder; a URL (`file://`, or any fsspec scheme, such as
             `https://` or `s3://`); a member of an archive; an encoded video in memory; or an RGB array (T, H, W, 3).
-        fps: Frame rate of an image folder, a multi-page TIFF, an array or raw MJPEG. Ignored for other sources.
+        fps: Frame rate of an image folder, a multi-page TIFF, an array, raw MJPEG, or raw H.264 or HEVC that declares
+            no rate. Ignored for other sources.
         array_name: Name of an array source.
         identity: The result of `identify` for this source, if it is already known.
         segment: Time range to read; see `MediaSource.samples`. By default, the entire source.
@@ -144,7 +145,7 @@ def _open_file(
         file: A URL that FFmpeg can open, or a file object.
         location: The path, URL or member name that the file came from. Empty for a video in memory.
     """
-    # Lazy: these import FFmpeg, and the imports further down import Pillow.
+    # These imports are lazy because they load FFmpeg. The imports further down load Pillow.
     from .containers.container import close_on_error, read_first_bytes, to_binary_file
     from .containers.media_file import MediaFile
     from .containers.stream_selection import needs_pillow
@@ -186,7 +187,7 @@ def _open_file(
 
 
 def _check_not_archive(head: bytes, location: str) -> None:
-    """Raise MediaError for an archive, in which FFmpeg would join the frames of all members into one video."""
+    """Raise MediaError for an archive, because FFmpeg would join the frames of all its members into one video."""
     found = find_archive_format(head)
     if found is not None:
         name, command = found

@@ -82,7 +82,7 @@ class Frame:
 
     Attributes:
         seconds: When the frame appears.
-        end_seconds: When it disappears.
+        end_seconds: When the frame disappears.
         source_seconds: The frame's original time in the source, which `retimed` preserves.
         rgb: uint8 (H, W, 3). Converted on first use, in the calling thread, so unused frames cost nothing.
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
@@ -140,7 +140,7 @@ class Frame:
 
 
 class AudioChunk:
-    """Consecutive audio samples. Pass `samples`, `waveform` or both; a missing one is computed on first use.
+    """Consecutive audio samples. Pass `samples`, `waveform` or both; either is derived from the other on first use.
 
     Attributes:
         seconds: Start of the chunk.
@@ -234,12 +234,12 @@ class ReadOptions:
 
     Attributes:
         video_stream: Stream index or language, such as "eng". By default, the stream that ffmpeg would select.
-        audio_stream: The same for audio.
+        audio_stream: The audio stream, selected like `video_stream`.
         square_pixels: Resize frames with non-square pixels to their display aspect ratio.
         deinterlace: Deinterlace the frames.
         shorter_side: Resize a file's frames to this many pixels on the shorter side, as ffmpeg does.
         through_jpeg: Resize as ffmpeg does when it writes JPEG files, which are always BT.601.
-        colours: Color matrix for the conversion to RGB: "bt601", or "tagged" for the one that the file declares.
+        colours: Color matrix for the conversion to RGB: "bt601", or "tagged" for the matrix that the file declares.
         damaged: What to do with corrupt frames: "keep", "drop" or "fail".
         gpu: Index of the NVIDIA GPU that decodes the video where possible. By default, the CPU decodes.
         tone_map: HDR → SDR curve, "mobius" or "hable". By default, HDR is read as SDR.
@@ -354,7 +354,7 @@ class MediaSource(Protocol):
         identity: Identity of the source.
         location: For messages: the path or array name as the user wrote it, or the URL without secrets.
         segment: Time range to read, or None for the entire source.
-        warnings: What was repaired, skipped or inconsistent so far.
+        warnings: The warnings so far, about data that was repaired, skipped or inconsistent.
     """
 
     identity: Identity

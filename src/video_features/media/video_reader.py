@@ -369,7 +369,7 @@ class VideoReader:
         self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * bytes_per_second))
 
     def _read_file_property(self, name: str) -> str:
-        """Report the access, because the outputs of a model that reads the path or the name depend on that value."""
+        """Return the video's path or name, and report the access, since the model's outputs depend on the value."""
         if self._on_file_property is not None:
             self._on_file_property(name)
         return self._file_properties[name]

@@ -1,4 +1,4 @@
-"""`Archive`: lists the members of an archive once, keeps the listing in the cache folder, and finds videos in it."""
+"""`Archive`: lists the members of an archive once, caches the listing on disk, and looks up videos by name."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Archive:
 
     Attributes:
         is_sequential: Whether reaching a member means decompressing all members before it.
-        has_rows: See `ArchiveReader`.
+        has_rows: Whether the archive is a Parquet file, whose members are the cells of a table.
         damage: The reason why the archive could not be listed to its end. Empty if no damage has been found.
     """
 
@@ -94,7 +94,7 @@ class Archive:
     def iter_members(self) -> Iterator[Member]:
         """Yield the members in their stored order.
 
-        Read each video right after it is yielded. Later, a compressed archive may have to be decompressed again.
+        Read each video right after it is yielded. Reading it later may require decompressing the archive again.
         """
         has_videos = False
         for index in count():
@@ -371,7 +371,7 @@ def _prefer_last_versions(members: list[Member]) -> list[Member]:
 
 
 def _follow_link(link: Member, target: Member | None) -> Member:
-    """Return a target's content under the name of a link."""
+    """Return a member that has the link's name and the target's content. Without a target, mark the link as broken."""
     if target is None:
         return link._replace(problem=BROKEN_LINK)
     has_same_suffix = posixpath.splitext(link.name)[1] == posixpath.splitext(target.name)[1]

@@ -38,12 +38,12 @@ READERS: dict[str, type[ArchiveReader]] = {".parquet": ParquetReader, ".zip": Zi
 JOINED_BUFFER_BYTES = 128 << 10  # for split archives, where each unbuffered read has to open a file
 MIN_REQUEST_BYTES = 2048  # enough for the headers of one tar member
 MAX_READ_AHEAD_BYTES = 8 << 20
-READ_AHEAD_SHARE = 8  # read ahead by an eighth of what has been read in sequence, which bounds the waste
+READ_AHEAD_SHARE = 8  # the read-ahead is 1/8 of the bytes read sequentially so far, which limits wasted downloads
 # Listing a remote tar archive takes one request per member, which is too slow for many small files, such as frames.
 # After skipping MAX_SMALL_SKIPS consecutive members of up to SMALL_SKIP_BYTES, the reader downloads larger blocks.
 MAX_SMALL_SKIPS = 1000
 SMALL_SKIP_BYTES = 128 << 10
-CACHE_DISK_SHARE = 4  # cached responses may take a quarter of the free space, as members and other jobs need room too
+CACHE_DISK_SHARE = 4  # cached responses may use 1/4 of the free disk space, leaving room for other files
 
 
 class Part(NamedTuple):
@@ -163,7 +163,7 @@ class _ResponseCache:
                 self.size += written
 
     def find_next(self, offset: int) -> _CachedRange | None:
-        """Return the range that holds an offset, or else the first one after it."""
+        """Return the cached range that contains an offset, or else the next cached range after the offset."""
         index = bisect_right(self._ranges, offset, key=lambda cached: cached.end)
         return self._ranges[index] if index < len(self._ranges) else None
 
@@ -239,7 +239,7 @@ class _RemoteSlice(FileSlice):
                 block = connection.read(offset, count)
             except MediaError:
                 raise
-            except Exception as error:  # each fsspec implementation has its own types, and none means damage
+            except Exception as error:  # each fsspec backend raises its own types; none means a corrupt archive
                 raise OSError(errno.EIO, describe_url_error(error, connection.url)) from None
         # The response has ended early. Drop the cached connections, so that the next attempt reconnects.
         if not block:

@@ -26,15 +26,16 @@ class Member(NamedTuple):
 
     Attributes:
         position: The byte offset of the member's content, measured after decompression in a compressed tar archive. In
-            a Parquet file, the number of the member's cell.
+            a remote ZIP archive, it is the offset of the member's header. In a Parquet file, it is the number of the
+            member's cell.
         is_in_place: Whether the member is read directly from the archive's file, without a temporary copy.
         encoding: What the format's reader needs to decode the bytes, such as a ZIP member's compression method.
         target: The path or URL of the video, for a Parquet row that refers to a video instead of embedding it.
         sample_digest: A hash of parts of the content; see `Fingerprint`. If the archive can only be read sequentially,
             this hash and `sha256` are computed while the archive is listed.
         kind: The file type, such as "video". None if the type has not been detected yet.
-        crc: The CRC-32 of its content, if the format has one.
-        link: For a link that is not resolved, the path of its target, from the top of the archive.
+        crc: The CRC-32 of the member's content, if the format stores one.
+        link: For an unresolved link, the path of its target relative to the archive's root.
         problem: Why the member cannot be read, such as "a sparse file".
         replaces: If the same path is stored several times, the name of the first member with this path.
         alias: A second name under which the member can be looked up, because existing outputs may refer to it.

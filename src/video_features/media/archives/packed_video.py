@@ -1,6 +1,7 @@
 """`PackedVideo`: the bytes of a video in an archive, which are read in place or from a temporary copy.
 
-Only the main process decompresses, in the order of the archive. A worker gets a link to the copy along with its task:
+Normally, the main process decompresses the videos in the order of the archive. A worker gets a hard link to the
+temporary copy along with its task:
 
     archive ──► the main process's two latest copies ──► `hand_over` ──► the worker decodes ──► `release`
 
@@ -58,7 +59,7 @@ def _remove(path: str, pid: int) -> None:
 
 @dataclass(frozen=True)
 class MemberFile:
-    """A readable member, with the part of the interface of `Path` that decoders and digests use."""
+    """An archive member that can be opened like a `Path`, for decoding and hashing."""
 
     archive: ArchiveFile
     member: Member
@@ -104,7 +105,7 @@ class PackedVideo:
 
     Attributes:
         name: The video's path in the archive.
-        is_sequential: See `Archive`.
+        is_sequential: Whether reaching a member means decompressing all members before it.
         has_key: Whether the name consists of a WebDataset sample key and a field name, like `KEY.video.mp4`.
     """
 
@@ -130,7 +131,7 @@ class PackedVideo:
         return archive_modified_ns + APPENDED_DELAY_NS if is_appended else archive_modified_ns
 
     def list_files(self, reader: ArchiveReader | None = None) -> list[MemberFile]:
-        """Return the members, which are first decompressed if need be. Raises OSError or DamagedArchiveError.
+        """Return the members as readable files, decompressing them if needed. Raises OSError or DamagedArchiveError.
 
         Args:
             reader: A reader that is positioned at this video, which avoids rewinding the archive.

@@ -1,4 +1,4 @@
-"""Parquet files with a video, an audio file or a frame in each row. Their cells are the members:
+"""Reads a Parquet file with a video, an audio file or a frame in each row as an archive. Each cell is a member:
 
 a.mp4                        from the first column of videos, or else of audio
 wrist/a.mp4                  from a further column

@@ -23,7 +23,8 @@ ZIP64_SIZES_HEADER = b"\x01\x00\x10\x00"  # the ID and the length of the extra f
 SIZE_IS_IN_ZIP64 = 0xFFFFFFFF
 IS_ENCRYPTED, HAS_SIZES_AFTER_DATA, IS_UTF8 = 0x1, 0x8, 0x800
 MAX_DESCRIPTOR_BYTES = 24  # a descriptor holds the CRC and the sizes, if they come after a member's data
-END_RECORD = struct.Struct("<4sH16x")  # without a comment, the last bytes: a signature and the number of this volume
+# The last bytes of an archive without a comment: a signature and the number of this volume.
+END_RECORD = struct.Struct("<4sH16x")
 VOLUME_IS_IN_ZIP64 = 0xFFFF
 MAX_LINK_BYTES = 4096
 METHOD_NAMES = {9: "Deflate64", 93: "Zstandard", 95: "xz", 98: "PPMd"}
@@ -51,7 +52,7 @@ class ZipReader(ArchiveReader):
             signature, volume = END_RECORD.unpack(self._read(size - END_RECORD.size, END_RECORD.size))
             if signature == b"PK\x05\x06" and 0 < volume < VOLUME_IS_IN_ZIP64:
                 raise DamagedArchiveError("split into volumes (.z01 and so on), so it has to be unpacked with `7z x`")
-        if size >= ZIP64_END.size:  # before zipfile loads the entire directory
+        if size >= ZIP64_END.size:  # check the member count before zipfile loads the entire directory
             signature, num_members = ZIP64_END.unpack(self._read(size - ZIP64_END.size, ZIP64_END.size))
             if signature == b"PK\x06\x06":
                 check_limits(count=num_members)

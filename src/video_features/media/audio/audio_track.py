@@ -63,7 +63,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         is_ogg_flac = container.format == "ogg" and stream.codec_context.name == "flac"
         self._has_timestamps = container.format not in FORMATS_WITHOUT_TIMESTAMPS and not is_ogg_flac
         self._first_byte = 0
-        self._wav_end: Fraction | None = None  # from the header; FFmpeg reports the end of the file instead
+        self._wav_end: Fraction | None = None  # the end in the WAV header; FFmpeg reports the end of the file instead
         if container.format in ("wav", "w64") and not container.is_live:
             with container.open_binary() as file:
                 header = WavHeader.read(file)
@@ -181,7 +181,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         yield from super().decode(packet)
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
-        """Decode a packet, or return silence for a pause in AMR speech, whose type is in bits 3–6 of its first byte."""
+        """Decode a packet. For a pause in AMR speech (see the frame type in bits 3–6 of byte 0), return silence."""
         pauses = AMR_SILENCE_FRAME_TYPES.get(self.stream.codec_context.name, ())
         if pauses and packet.size and ((memoryview(packet)[0] >> 3) & 15) in pauses:
             silence = np.zeros((1, self.rate // AMR_FRAMES_PER_SECOND), np.float32)

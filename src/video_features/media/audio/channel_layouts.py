@@ -24,8 +24,9 @@ def is_custom(layout: str) -> bool:
 def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
     """Reduce the decoders' custom layouts to a channel count, and return them as {stream index: layout}.
 
-    PyAV 17 frees the channel map of such a layout with every object that refers to it, which aborts the process. So no
-    codec context, frame or resampler may have a custom layout, and such layouts are passed around only by name.
+    PyAV 17 frees a custom layout's channel map once for each object that refers to it, and this double
+    free aborts the process. So no codec context, frame or resampler may have a custom layout, and such
+    layouts are passed around only by name.
     """
     names = {}
     for stream in container.streams.audio:
@@ -44,7 +45,7 @@ def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
 def measure_downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | None:
     """Return the weights (channels,) of FFmpeg's 16-bit `-ac 1` downmix, or None if FFmpeg cannot mix the layout.
 
-    They are measured by sending an impulse through each channel.
+    The weights are measured by sending an impulse through each channel.
     """
     # Interleaved audio in which sample k is nonzero only in channel k.
     impulses = np.diag(np.full(channels, PROBE_LEVEL, np.int32)).reshape(1, -1)

@@ -34,7 +34,7 @@ class DamagedFrameHandler:
         self._fallback: Generator[Frame | MediaError, None, None] | None = None  # the single-threaded pass
         self._count = 0  # damaged frames in the segment
         self._first_seconds = Fraction(0)  # the start of the first damaged frame
-        self._held: Frame | None = None  # the last intact frame, which is extended over dropped frames
+        self._held: Frame | None = None  # the last intact frame, whose duration is extended to cover dropped frames
         self._has_ended = False
         self._decoded_until = Fraction(0)
 

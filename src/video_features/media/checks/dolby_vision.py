@@ -1,4 +1,6 @@
-"""Detects Dolby Vision without a compatible base layer. PyAV does not expose a stream's configuration record.
+"""Detects Dolby Vision without a compatible base layer.
+
+PyAV does not expose a stream's Dolby Vision configuration record, so it is read from the file. Its layout is:
 
 byte  0        1        2                  3                    4
       major    minor    profile (7 bits)   level and 3 flags    compatibility (4 bits)
@@ -20,7 +22,8 @@ from ..parsers.container_elements import (
 RECORD_BOXES = (b"dvcC", b"dvvC", b"dvwC")
 MATROSKA_RECORD = (b"\x41\xe4", b"\x41\xed")  # BlockAdditionMapping, BlockAddIDExtraData
 MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, BlockAddIDType
-IPT_PROFILES = (5, 10, 20)  # of HEVC, AV1 and MV-HEVC. With compatibility 0, they store IPT instead of YCbCr
+# The profiles for HEVC, AV1 and MV-HEVC that store IPT colors instead of YCbCr if their compatibility ID is 0.
+IPT_PROFILES = (5, 10, 20)
 
 
 def warn_about_dolby_vision(container: Container, stream: Any) -> None:

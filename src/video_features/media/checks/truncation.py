@@ -42,7 +42,10 @@ def can_prove_truncation(container: Container) -> bool:
 
 
 def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
-    """Return True if bytes are missing at the end of a file, or if there is no check for its format."""
+    """Return True if bytes are missing at the end of a file.
+
+    A format that has no check counts as truncated, except for live streams and `FORMATS_WITHOUT_LENGTH`.
+    """
     # Without a declared length, truncation leaves no trace, so the file counts as complete.
     if container.format in FORMATS_WITHOUT_LENGTH or container.is_live:
         return False

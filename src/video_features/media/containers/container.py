@@ -138,7 +138,7 @@ class Container:
 
     @contextmanager
     def reopen(self, hwaccel: Any = None) -> Iterator[Container]:
-        """Open the file a second time. A remote file is shared, and its position is restored afterward."""
+        """Open the container a second time. A file object, as for a URL, is shared, and its position is restored."""
         borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
         with borrowed as file:
             reopened = Container(file, self.identity, self.warnings, hwaccel, source_fps=self.source_fps)

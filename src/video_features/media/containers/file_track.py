@@ -105,7 +105,7 @@ class FileTrack(Generic[S]):
         stream = self.stream
         if self.container.has_placeholder_length:
             return None
-        if self.container.format == "avi" and stream.frames:  # FFmpeg estimates the duration of a cut AVI file
+        if self.container.format == "avi" and stream.frames:  # FFmpeg only estimates a truncated AVI's duration
             return Fraction(stream.frames * stream.time_base)
         ticks = stream.duration if self.index_summary is None else self.index_summary.ticks
         if ticks and ticks > 0 and stream.time_base:

@@ -114,7 +114,7 @@ class MediaFile:
                 handler.close()
 
     def _create_initial_handlers(self, tracks: Collection[Track]) -> dict[VideoFileTrack, DamagedFrameHandler]:
-        """Return handlers for the tracks that need one before any frame is damaged.
+        """Return handlers for the tracks that need a `DamagedFrameHandler` from their first frame on.
 
         With `damaged="drop"`, the handler keeps the last intact frame as a replacement. With GPU decoding, the handler
         switches to the CPU if the GPU fails.
@@ -163,8 +163,8 @@ class MediaFile:
     ) -> TrackSamples:
         """Yield a track's frames, seeking past unneeded frames. If this works, remove the track from `pending`.
 
-        Yields nothing if the entire video must be decoded. Audio never seeks: its decoder state, resampling and gap
-        filling depend on everything before, so it is read from the beginning in a pass that decodes no frames.
+        Yields nothing if the entire video must be decoded. Audio never seeks, because its decoder state, resampling and
+        gap filling depend on all previous samples. It is read from the beginning in a later pass.
         """
         if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
             return

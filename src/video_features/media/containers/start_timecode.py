@@ -26,7 +26,8 @@ def probe_range(location: str) -> MediaRange:
         if not isinstance(source, MediaFile):
             return MediaRange()
         handle = source.container.handle
-        # QuickTime has the tag on a stream, MXF and DV on the container, and Matroska writes it in capitals.
+        # QuickTime stores the timecode tag on a stream, whereas MXF and DV store it on the container. Matroska spells
+        # the tag's name in uppercase.
         owners: list[Any] = [*handle.streams.video, handle, *handle.streams]
         timecode = _find_timecode(owners)
         try:

@@ -14,8 +14,8 @@ from .container import Container, iter_packets
 
 COVER_ART = Disposition.attached_pic | Disposition.timed_thumbnails
 WEBP_ANIMATION_FLAG = 2  # in the VP8X chunk
-# The ffmpeg command ranks the default stream as if it had this many more pixels, and prefers streams that start within
-# the seconds and bytes that it probes.
+# The ffmpeg command ranks the default stream as if it had this many more pixels. It also prefers streams that start in
+# the part of the file that it probes (PROBED_SECONDS, PROBED_BYTES).
 DEFAULT_STREAM_BONUS_PIXELS = 5_000_000
 PROBED_SECONDS = 5
 PROBED_BYTES = 5_000_000

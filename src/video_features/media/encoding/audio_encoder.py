@@ -20,7 +20,8 @@ FALLBACK_SAMPLE_RATE = 48_000  # Hz, for audio at a rate that AAC does not suppo
 AAC_BITS_PER_CHANNEL = 96_000  # per second
 AAC_LAYOUTS = {"3.0", "4.0", "quad", "5.0", "5.0(side)"}
 # AAC low-pass filters the channel that is labeled as the subwoofer (LFE). In multitrack recordings, that channel is
-# often an ordinary microphone. So these layouts are encoded as AAC only if the source's codec has already filtered it.
+# often an ordinary microphone. So these layouts are encoded as AAC only if the source's codec has already low-pass
+# filtered that channel.
 AAC_LFE_LAYOUTS = {"5.1", "5.1(side)", "7.1"}
 NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}
 MAX_FLAC_CHANNELS = 8

@@ -3,7 +3,7 @@
 The range is extended until the copied packets can be decoded on their own:
 
 displayed    K b b P b b P b b K b b P        K: keyframe, b: needs the next P or K
-requested            [-----)
+requested            [-------)
 copied       [-------------------)            back to a keyframe, and on until no frame is missing
 """
 
@@ -92,7 +92,7 @@ class CopyRange:
 
 
 class CopyPlanner:
-    """Finds the packets of time ranges. Raises MediaError if the track's timestamps are unreliable."""
+    """Finds the video packets to copy for a time range. Raises MediaError if the track's timestamps are unreliable."""
 
     def __init__(self, track: VideoFileTrack) -> None:
         with track.reopen() as reopened:
@@ -147,7 +147,7 @@ class CopyPlanner:
             raise MediaError(f"{self._track.container.location}: truncated: it ends at {float(end):.2f} s")
 
     def _collect_packets(self, keyframe: int, first: int, stop: int) -> tuple[list[int], int]:
-        """Take packets from a keyframe on, until their frames fill the display indices [first, stop) without a hole.
+        """Collect packets from a keyframe on, until they include all frames with display indices in [first, stop).
 
         `keyframe` is a packet index in decoding order. `_rank` maps such an index to the frame's display index.
 
@@ -198,7 +198,7 @@ class Remuxer:
         self.missing_packets -= 1
 
     def add_audio(self, packet: Packet[Any]) -> None:
-        """Write a packet if it overlaps the range. The decoder also needs the last packet before the range."""
+        """Write a packet if it overlaps the range or directly precedes it, since the decoder needs that packet too."""
         if packet.pts is None:
             return
         start = self._source.to_seconds(packet.stream, packet.pts)
@@ -233,7 +233,7 @@ def get_pixel_aspect(track: VideoFileTrack) -> Fraction:
 
 
 def has_container_aspect(track: VideoFileTrack) -> bool:
-    """Return whether the container declares another pixel aspect ratio than the codec."""
+    """Return whether the container and the codec declare different pixel aspect ratios."""
     return get_pixel_aspect(track) != (track.stream.codec_context.sample_aspect_ratio or Fraction(1))
 
 
@@ -415,5 +415,5 @@ def _write_display_size(path: Path, pixel_aspect: Fraction) -> None:
 
 
 def _encode_elements(elements: dict[bytes, bytes]) -> bytes:
-    """Serialize `{ID: payload}` as EBML elements. Each size field has four bytes, which bit 28 signals."""
+    """Serialize `{ID: payload}` as EBML elements. Setting bit 28 marks each size field as four bytes long."""
     return b"".join(name + struct.pack(">I", 1 << 28 | len(payload)) + payload for name, payload in elements.items())

@@ -48,7 +48,7 @@ INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 
 
 def open_output(path: Path, suffix: str = ".mp4") -> OutputContainer:
-    """Create a file in the format of a suffix. Add all streams before the first packet, which writes the header."""
+    """Create a file in the format that `suffix` implies. Add all streams before writing the first packet."""
     format = MUXERS.get(suffix, suffix.removeprefix("."))
     options = dict(MUXER_OPTIONS.get(suffix, {}))
     return av.open(f"file:{path}", "w", format=format, container_options=options)
@@ -85,10 +85,11 @@ class VideoEncoder:
         context.width, context.height, context.pix_fmt = like.width, like.height, like.format.name
         context.time_base = self._time_base
         context.sample_aspect_ratio = pixel_aspect
-        context.thread_type = "AUTO"  # PyAV's default splits each frame into slices, which is slower and larger
+        context.thread_type = "AUTO"  # PyAV's default, slice threading, is slower and gives larger files
         if like.interlaced_frame:
             context.flags |= Flags.interlaced_dct | Flags.interlaced_me
-            if _is_bottom_field_first(like):  # x264 follows the frames' flags, but too late for the first frames
+            # X264 also reads the field order from each frame, but too late for the first frames.
+            if _is_bottom_field_first(like):
                 context.options["x264-params"] = "bff=1"
         for tag in COLOR_TAGS:
             setattr(context, tag, getattr(like, tag))
@@ -116,8 +117,8 @@ class VideoEncoder:
 class FrameFormatter:
     """Converts all frames to one format, chosen for the `first` frame. Frames of another shape are center-cropped.
 
-    More than 8 bits per sample become 10 bits, so HDR stays HDR. Interlaced frames keep their fields unless their lines
-    are resampled or reordered.
+    Sources with more than 8 bits per sample are converted to 10 bits, so HDR is preserved. Interlaced frames stay
+    interlaced unless their lines are resampled or reordered.
 
     Args:
         size: The shorter side, or the width and height, with square pixels. By default, frames are not resampled: they

@@ -117,7 +117,8 @@ class Animation(Stills):
 
         `wants` and `in_step` are ignored: each frame depends on the previous frame, and there is no audio.
         """
-        for track in self._active(tracks):  # one pass per track, because rendering needs a frame that is not loaded yet
+        # Each track needs its own pass, because `render_image` needs an image that Pillow has not loaded yet.
+        for track in self._active(tracks):
             for sample in self._frames(track._renderer):
                 yield track, sample
                 if track not in tracks:

@@ -51,7 +51,7 @@ PLAYLIST_MESSAGES = {
     rb"<asx\b": f"a playlist (ASX), {PASS_FILES_HINT}",
 }
 SNIFF_BYTES = 1024  # read from the start of a file to recognize its kind
-MAX_PLAYLIST_BYTES = 32 << 20  # ten times the size of a day of two-second segments
+MAX_PLAYLIST_BYTES = 32 << 20  # ten times the size of a playlist with 24 hours of two-second segments
 MAX_AUDIO_RENDITIONS = 100
 # By default, FFmpeg rejects segments with unusual extensions, so that a playlist cannot make it open arbitrary files.
 # That check is turned off, because `HlsPlaylist` opens all segments on FFmpeg's behalf.
@@ -89,9 +89,9 @@ def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, w
 class HlsPlaylist(io.BytesIO):
     """A playlist rewritten for FFmpeg, from its original `text` and its path or `url`.
 
-    Of several variants, the first with the highest resolution is read, as in the ffmpeg command. A local playlist may
-    reference only local files, and a remote playlist only URLs. Other references, live streams and DRM raise
-    MediaError.
+    If the playlist has several variants (quality levels), the first variant with the highest resolution is read, as in
+    the ffmpeg command. A local playlist may reference only local files, and a remote playlist only URLs. Other
+    references, remote live streams and DRM raise MediaError.
     """
 
     def __init__(self, text: str, url: str, location: str, warnings: SourceWarnings) -> None:

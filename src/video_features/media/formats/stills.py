@@ -50,9 +50,10 @@ OPPOSITE_BYTE_ORDER = {"B": "L", "L": "B", "N": "B" if sys.byteorder == "little"
 
 
 class Stills:
-    """Base class for sources with a constant frame rate. Implements both `MediaSource` and `FrameTrack`.
+    """Base class for sources that consist of images. Implements both `MediaSource` and `FrameTrack`.
 
-    Subclasses implement `_picture`, and `_size` if the size is known without decoding.
+    By default, the frame rate is constant. Subclasses implement `_picture`, and also `_size` if the frame size is known
+    without decoding.
 
     Args:
         count: Number of frames.
@@ -232,7 +233,7 @@ class ImageFolder(Stills):
         try:
             with _open_image(self._images[k]) as image:  # reads only the header
                 return image.height, image.width
-        except Exception:  # `_picture` reports it
+        except Exception:  # `_picture` reports the error
             return None
 
 
@@ -288,7 +289,8 @@ def read_color_tags(file: IO[bytes]) -> ColorTags:
     file.seek(0)
     header = file.read(COLOR_TAG_SEARCH_BYTES)
     match = COLOR_TAGS.search(header)
-    if match is None or b"tmap" in header:  # an SDR image with a gain map; the HDR tags describe their combination
+    # "tmap" marks an SDR image with a gain map. Its HDR tags apply only after the gain map is applied.
+    if match is None or b"tmap" in header:
         return ColorTags()
     primaries, transfer = b"".join(match.groups(b""))  # only one of the pattern's two alternatives has matched
     return ColorTags(primaries, transfer)

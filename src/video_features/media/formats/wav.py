@@ -121,7 +121,7 @@ class WavHeader:
 
     @classmethod
     def read(cls, file: IO[bytes]) -> WavHeader | None:
-        """Return None if the file is not WAV or has no data chunk."""
+        """Parse a file's header. Return None if the file is not WAV or has no data chunk."""
         file.seek(0)
         head = file.read(len(W64_GUID))
         magic = head[:4]
@@ -141,7 +141,7 @@ class WavHeader:
 
     @property
     def seconds(self) -> Fraction | None:
-        """The declared duration, if known. FFmpeg does not report a file that is shorter than this."""
+        """The declared duration, if known. FFmpeg raises no error if the file is shorter than this."""
         if self.format.encoding not in CONSTANT_RATE_TAGS or not self.format.actual_bytes_per_second:
             return None
         is_known = 0 < self.size < (MIN_UNKNOWN_SIZE if self.magic == b"RIFF" else MIN_UNKNOWN_LARGE_SIZE)

@@ -42,7 +42,8 @@ def is_same_content(saved: Content, current: Content) -> bool:
     Videos are compared by SHA-256 or, if either hash is unavailable, by modification time. The file is read in full
     only if the cheaper checks find no difference.
 
-    Only the SHA-256 is proof: files from the same archive can have equal sizes, times and sample digests.
+    Only the SHA-256 proves that the content is equal: different files from the same archive can have equal sizes, times
+    and sample digests.
     """
     if not may_be_same_content(saved, current):
         return False
@@ -71,7 +72,8 @@ def reads_most_of_file(
     seconds = duration if seconds_read is None else seconds_read
     num_frames = settings.get("extraction_total")
     if not num_frames:
-        # Without a rate, all frames are read. 1 fps gives the same estimate, as it already reads the entire file.
+        # Without a sampling rate, all frames are read. Assuming 1 fps gives the same result below, because even that
+        # rate reads the entire time range.
         fps = settings.get("extraction_fps") or 1
         num_frames = seconds * fps
     decoded_seconds = min(seconds, num_frames * SECONDS_READ_PER_SEEK)
@@ -113,7 +115,7 @@ class Fingerprint:
 
     @property
     def sha256(self) -> str | None:
-        """The SHA-256 of the file, as `sha256sum` prints it, or of a folder's images one after another."""
+        """The SHA-256 of the file, as `sha256sum` prints it, or of a folder's concatenated images."""
         return self.compute_sha256()
 
     @property

@@ -88,7 +88,8 @@ class FileCell(TypedDict):
 
 
 Source = str | PathLike[str] | npt.NDArray[np.uint8] | MemoryVideo
-# uint8: a tensor (T, H, W, 3) or (T, 3, H, W), or a list or iterator of frames or PIL images. Or an encoded video.
+# Video in memory: uint8 frames as a tensor (T, H, W, 3) or (T, 3, H, W), a list or iterator of frames or PIL images, an
+# encoded video, or a decoder.
 Frames = (
     SupportsArray
     | PilImage
@@ -150,7 +151,8 @@ def identify(
 ) -> Identity:
     """Return the identity of anything that `open_source` accepts.
 
-    An array is hashed. A file's content is not read, except for the page list of a TIFF.
+    A video in memory is hashed. A file's content is not read, except for the headers of TIFF and MJPEG files. For a
+    member of an archive, the archive is listed.
 
     Args:
         get_address: Returns the `address` of a local file.

@@ -1,4 +1,4 @@
-"""A digest of a few kilobytes, which distinguishes videos and archives without reading them."""
+"""A hash of three small blocks, which distinguishes videos and archives without reading them in full."""
 
 from __future__ import annotations
 

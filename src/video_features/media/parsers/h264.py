@@ -44,7 +44,7 @@ class NalParser:
 
     @classmethod
     def from_stream(cls, stream: Any) -> NalParser | None:
-        """Return None for other codecs, and for streams without extradata."""
+        """Return a parser for an H.264 or HEVC stream, or None for other codecs and for streams without extradata."""
         codec = stream.codec_context.codec.canonical_name
         header = stream.codec_context.extradata
         if codec not in ("h264", "hevc") or not header:
@@ -177,7 +177,7 @@ class _SliceHeaderParser:
 
     @classmethod
     def from_stream(cls, stream: Any) -> _SliceHeaderParser | None:
-        """Return None if the stream cannot contain field packets."""
+        """Return a parser for a stream, or None if the stream cannot contain field packets."""
         nal_units = NalParser.from_stream(stream)
         if nal_units is None or nal_units.is_hevc:
             return None

@@ -20,7 +20,7 @@ HEIF_ALPHA = re.compile(rb"urn:mpeg:(mpegB:cicp:systems:auxiliary:alpha|hevc:201
 
 
 def has_webm_alpha(container: Container, stream: Any) -> bool:
-    """Return whether the packets carry alpha. The header is not enough: browsers set its flag for opaque video, too."""
+    """Return whether the packets carry alpha. The header's flag is not enough: browsers set it for opaque video."""
     is_flagged = any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items())
     if is_flagged and stream.codec_context.codec.canonical_name in LIBVPX_DECODERS:
         with container.probe() as handle:

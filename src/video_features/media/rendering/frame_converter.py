@@ -92,8 +92,8 @@ class FrameConverter:
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
-        # `_display` caches (rotation, orientation). Reading the orientation keeps the frame in memory until the next
-        # garbage collection, because PyAV's side data and frame refer to each other.
+        # `_display` caches (rotation, orientation), to avoid reading the orientation of every frame. Reading it keeps
+        # the frame in memory until the next garbage collection, because PyAV's side data and frame refer to each other.
         if self._display is None or self._display[0] != decoded.rotation:
             self._display = (decoded.rotation, _read_orientation(decoded))
         orientation = self._display[1]

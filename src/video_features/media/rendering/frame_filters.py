@@ -35,7 +35,7 @@ class Deinterlacer:
         self._count = 0
 
     def push(self, decoded: VideoFrame) -> Iterator[VideoFrame]:
-        """Add a frame, and yield the deinterlaced frames that are ready. They lag, because yadif looks ahead."""
+        """Add a frame, and yield the deinterlaced frames that are ready. The output lags, because yadif looks ahead."""
         input_format = decoded.format.name, decoded.width, decoded.height
         if input_format != self._input:
             yield from self.flush()
@@ -169,7 +169,7 @@ def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | 
 
 
 def _square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transposed: bool) -> tuple[int, int]:
-    """Return the size with square pixels. As with `scale=iw*sar:ih`, the width after rotation is what changes."""
+    """Return the size with square pixels. As with `scale=iw*sar:ih`, only the displayed (rotated) width changes."""
     if is_transposed:
         return width, int(height * (aspect.denominator / aspect.numerator)) or height
     return int(width * (aspect.numerator / aspect.denominator)) or width, height

@@ -28,11 +28,11 @@ TRANSFER_NAMES = {PQ: "PQ", HLG: "HLG"}
 # The peak luminance that tone mapping assumes. The file's HDR metadata is ignored, so that identical frames give
 # identical features, even if remuxing or cutting has changed the metadata.
 PEAK_NITS = 1000
-# The luminance that counts as 1: the reference white of ITU-R BT.2408 for mobius, and FFmpeg's default for hable.
+# The luminance that is normalized to 1: ITU-R BT.2408's reference white for mobius, and FFmpeg's default for hable.
 WHITE_NITS = {"mobius": 203, "hable": 100}
 MOBIUS_KNEE = 0.3  # darker values are unchanged
 SDR_GAMMA = 2.4  # ITU-R BT.1886
-STRIP_ROWS = 32  # processed at once, to stay in the CPU cache
+STRIP_ROWS = 32  # pixel rows that are tone-mapped at once, so that they fit in the CPU cache
 # Linear RGB to BT.709, by color primaries in ITU-T H.273.
 BT709, BT2020, DISPLAY_P3 = 1, 9, 12
 TO_BT709 = {
@@ -100,7 +100,7 @@ class Renderer:
         return self.composite(rgb, _upper_byte(pixels[..., 3])) if pixels.shape[2] == 4 else rgb
 
     def composite(self, rgb: RGB, alpha: npt.NDArray[np.uint8]) -> RGB:
-        """Blend a frame over `background`. If that is unset, return the frame as it is, and warn about transparency."""
+        """Blend a frame over `background`. Without a background, return the frame, and warn if it has transparency."""
         if self.options.background is None:
             if alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():  # screen recorders leave an unused alpha channel at 0
                 self.warn_about_transparency()
@@ -144,7 +144,7 @@ def _nits(transfer: int, max_value: int) -> Floats:
 
 
 def _mobius(value: Floats, peak: float) -> Floats:
-    """Apply the Möbius tone curve: values up to `MOBIUS_KNEE` stay, and the rest are compressed to end at 1."""
+    """Apply the Möbius tone curve: values up to `MOBIUS_KNEE` are unchanged, and `peak` is compressed to 1."""
     above = (value - MOBIUS_KNEE).clip(0)
     bend = 1 / (1 - MOBIUS_KNEE) - 1 / (peak - MOBIUS_KNEE)
     return np.asarray(value - above + above / (1 + bend * above))

@@ -108,10 +108,10 @@ def read_audio_range(
     mixer: Downmixer | None,
     on_chunk: Callable[[AudioChunk], object],
 ) -> Samples:
-    """Return a segment's samples at `rate` Hz. Audio that starts after the segment does is preceded by silence.
+    """Return a segment's samples at `rate` Hz. If the audio starts later than the segment, silence is prepended.
 
     Args:
-        mixer: Mixes the channels to mono. If None, they are kept.
+        mixer: Mixes the channels to mono. If None, all channels are kept.
         on_chunk: Called with each decoded chunk.
 
     Raises:
@@ -195,15 +195,16 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
     """
     container = track.container
     first_packets = _read_head(track)
-    # The grid has the sample positions at which audio frames start. It turns a rounded timestamp into an exact
-    # position.
+    # The grid holds the sample positions at which audio frames start. It is used to recover an exact position from a
+    # rounded timestamp.
     grid = _measure_frame_grid(track, first_packets)
     if grid is None:
         return None
     target = seconds - PREROLL_SECONDS - Fraction(grid.frame_samples, grid.rate)
     target_ticks = container.start_ticks(track.stream) + math.floor(target / track.stream.time_base)
     if container.format in SEEKABLE_AUDIO_FORMATS:
-        # Seek in the default stream, because Matroska indexes only the video. Its keyframe may be much earlier.
+        # Seek in the default stream, because Matroska indexes only the video. The seek lands on a video keyframe, which
+        # may be much earlier than the target.
         container.handle.seek(int((target + container.clock_start) * av.time_base))
         for packet in iter_packets(container.handle, track.stream):
             if packet.pts is None or packet.pts + (packet.duration or 0) >= target_ticks:
@@ -243,7 +244,7 @@ def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _Fram
     frame_samples = math.gcd(*(frame.samples for frame in frames[1:]))
     if track.decoder.codec.canonical_name == "vorbis":
         frame_samples = math.gcd(frame_samples, VORBIS_FRAME_STEP)
-    # The coarsest unit to which timestamps may have been rounded, also by a file that this one was remuxed from.
+    # The coarsest unit to which the timestamps may have been rounded, in this file or before it was remuxed.
     tick_seconds = Fraction(track.stream.time_base)
     if track.decoder.codec.canonical_name.startswith(FIXED_FRAME_CODECS):
         tick_seconds = max(tick_seconds, MILLISECOND)

@@ -4,7 +4,7 @@ If possible, frames are counted from the packet index, without decoding. Each de
 index, because the packets that follow a lost packet may yield no frames:
 
     packets    K . . . . .   . . . . . K . .      a keyframe is lost
-    frames     0 1 2 3 4 5           6 7 8 9
+    frames     0 1 2 3 4 5             6 7 8
 
 If the index is wrong, the locator decodes the video in order, as extraction does.
 """
@@ -38,7 +38,7 @@ FRAMES_CHECKED_PER_HOLE = 4
 
 
 class FrameMismatchError(MediaError):
-    """The decoded frames are not the frames that were counted."""
+    """The decoded frames do not match the frame times that `FrameLocator` has counted."""
 
 
 class FrameLocator:
@@ -46,7 +46,7 @@ class FrameLocator:
 
     Attributes:
         times: The times of the file's frames, at least up to the end of the segment.
-        seconds: The starts in `times` as an array, float64.
+        seconds: The start of each frame in `times`, as a float64 array.
         indices: The indices in `times` of the frames that lie in the segment.
     """
 
@@ -83,7 +83,7 @@ class FrameLocator:
     def decode(
         self, wanted: Sequence[int], on_sample: Callable[[Track, Any], object] | None = None
     ) -> Generator[Frame, None, None]:
-        """Yield the frames of the file with these ascending indices. Each is recognized by its presentation time.
+        """Yield the frames with these ascending indices in the file. Frames are matched by their presentation times.
 
         Raises:
             FrameMismatchError: A frame is missing, or was not counted.

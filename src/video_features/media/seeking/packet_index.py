@@ -39,9 +39,9 @@ NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
 SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
 MAX_PLACEHOLDER_BYTES = 8  # an MPEG-4 packet this small has no frame of its own, as after Xvid's packed B-frames
 
-# The result of `get_packet_index`, for as long as its track exists.
+# Caches the result of `get_packet_index` for each track, for as long as the track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
-# The results of `_decode_frame_times`, by its argument `until`.
+# Caches the results of `_decode_frame_times`, by track and by the argument `until`.
 _decoded_times: WeakKeyDictionary[VideoFileTrack, dict[Fraction | None, ReadableFrames]] = WeakKeyDictionary()
 
 
@@ -208,7 +208,8 @@ def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
     # A delay of one frame proves nothing, because FFmpeg uses the same delay for derived PTS. MPEG-1 and MPEG-2 are
     # exceptions, for which FFmpeg reads the real frame order from the bitstream.
     may_be_assumed = delay == 1 and track.codec not in ("mpeg1video", "mpeg2video")
-    # With real PTS, the first PTS equals the DTS of packet number `delay`. Slices allow for shorter videos.
+    # With real PTS, the first PTS equals the DTS of packet number `delay`. Slicing avoids an IndexError if the video
+    # has fewer packets.
     return may_be_assumed or packets.pts[:1] != packets.dts[delay : delay + 1]
 
 

@@ -195,7 +195,7 @@ class AudioReader:
 
 
 def read_frame_at(location: str, seconds: float) -> RGB:
-    """Return the frame that is displayed at a time. Raises MediaError if there is none."""
+    """Return the frame that is displayed at a time, or the last frame if the video ends earlier. Raises MediaError."""
     time = Fraction(max(0.0, seconds)).limit_denominator(1000)
     with open_source(location, fps=STILLS_FPS, segment=Segment(time)) as source:
         for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):

@@ -38,7 +38,8 @@ DELIVERY_CODECS = {"av1", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "
 SEEKABLE_CODECS = DELIVERY_CODECS | {"dnxhd", "ffv1", "mjpeg", "prores"}
 HIDDEN_FRAME_CODECS = {"vp8"}  # a packet may hold a reference frame that is never displayed
 CHECKED_PACKETS = 32  # how many packets are checked for plausible timestamps
-# If decoding from a keyframe is inexact, seek this much earlier, and BACKOFF_FACTOR times as far with each attempt.
+# If decoding from a keyframe is inexact, seek this much earlier. Each further attempt goes back
+# BACKOFF_FACTOR times as far.
 FIRST_BACKOFF_SECONDS = Fraction(1, 10)
 BACKOFF_FACTOR = 4
 
@@ -51,6 +52,7 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
     """Yield frames, starting at or slightly before `seconds`. Yields nothing if the frames might be inexact.
 
     Reopens the file, starts at the nearest preceding keyframe, and tries earlier keyframes until decoding is exact.
+    Also yields nothing if that keyframe is the start of the video, where seeking saves no work.
     """
     if not is_seekable(track):
         return
@@ -84,7 +86,7 @@ def are_pts_in_decoding_order(stream: Any, pts: list[int]) -> bool:
 
 
 def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
-    """Return whether decoding from the first `packets` after a seek gives the same frames as a full decode.
+    """Return whether decoding from `packets`, the first packets after a seek, gives the same frames as a full decode.
 
     This resets the track's decoder, and the caller must seek again afterward.
     """

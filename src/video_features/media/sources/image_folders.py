@@ -29,7 +29,7 @@ from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
 
-# How many entries of subfolders are inspected to choose a hint for an error message. A folder can have millions.
+# How many folder entries are inspected for warnings, hints and guesses about a folder's content. There can be millions.
 MAX_SCANNED_ENTRIES = 1000
 
 FilesBySuffix = Mapping[str, list[Path]]

@@ -34,7 +34,7 @@ class FrameIterator(MemoryVideo):
         return np.asarray, (self.array,)
 
     def iter_copies(self) -> Iterator[npt.NDArray[np.uint8]]:
-        """Yield a copy of each frame, (H, W, 3): the producer may reuse its buffer."""
+        """Yield each frame, (H, W, 3). Frames are copied, because the iterator may reuse its buffer."""
         if not self.is_unread:
             raise MediaError(
                 "the iterator of frames has already been read", hints=["create a new iterator, or pass a list"]

@@ -83,8 +83,9 @@ def open_remote(url: str, *, reads_ahead: bool = True) -> IO[bytes]:
     """Open a URL for random access. Raises MediaError if that fails.
 
     Args:
-        reads_ahead: If False, each read is a request for just its bytes. The caller must then read a file of up to
-            `BLOCK_BYTES` in a single call, because support for range requests is not checked for such a file.
+        reads_ahead: If False, each read sends a request for only the bytes that it needs. The caller
+            must then read a file of up to `BLOCK_BYTES` in a single call, because support for range
+            requests is not checked for such a file.
     """
     if is_redacted(url):
         raise _url_error(url, "the URL had a query or credentials, which are not stored; pass the full URL again")

@@ -18,8 +18,8 @@ from .source_paths import RemoteFile
 class SourceHandle:
     """An open source, which another process opens again on first use.
 
-    A forked process must neither use nor close the source that it has inherited: it shares the parent's file offsets
-    and connections, and it lacks the decoder's threads.
+    A forked process must neither use nor close the source that it has inherited. That source shares its file offsets
+    and connections with the parent, and its decoder threads do not exist after the fork.
 
     Args:
         opened_from: The path, URL or in-memory video that was passed to `open_source`. If it is given, closing the
@@ -48,7 +48,7 @@ class SourceHandle:
     def get(self) -> MediaSource:
         """Return this process's source. Raises ValueError after `close`, and MediaError if it cannot be reopened."""
         self.check_open()
-        # After a fork, reopen the source. Without an origin, the video is in memory, and the inherited copy is used.
+        # After a fork, reopen the source. If `_origin` is None, the video is in memory, so use the inherited copy.
         if self._pid != os.getpid() and self._origin is not None:
             self._source = None
         if self._source is None:

@@ -34,8 +34,8 @@ SAME_RATE_TOLERANCE = Fraction(1, 10_000)
 # Used as infinity in a `range` of sampling ticks. It is small enough that `len(range(-n, n))` does not overflow.
 UNBOUNDED_TICKS = 1 << 61
 
-# By how many frames `number / fps` may miss the true start of frame `number`. `FrameRange` still selects the right
-# frame if a time is almost one frame early, or up to half a frame late. The limits are just under half of those
+# The number of frames by which `number / fps` may miss the true start of frame `number`. `FrameRange` still selects the
+# right frame if a time is almost one frame early, or up to half a frame late. The limits are just under half of those
 # amounts, because an end time may be the sum of two converted values, a start and a length.
 MAX_FRAMES_EARLY = 0.45
 MAX_FRAMES_LATE = 0.24

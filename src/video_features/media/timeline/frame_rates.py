@@ -21,7 +21,7 @@ def as_fraction(number: float | Fraction) -> Fraction:
 
 
 def rate_for_total(total: int, fps: Fraction, frame_count: Fraction | int) -> Fraction:
-    """Return the rate that selects `total` of `frame_count` frames; a segment may cover a fractional count."""
+    """Return the rate that selects `total` of `frame_count` frames. For a segment, `frame_count` may be fractional."""
     return as_fraction(float(total * fps / frame_count))
 
 

@@ -1,4 +1,4 @@
-"""Keeps the times of a live stream running when the camera's clock is set, and reports faults as they occur.
+"""Keeps a live stream's times continuous when the camera's clock is changed, and reports faults as they occur.
 
     the clock             timestamps           times
     jumps forward         0 1 2 7203 7204      0 1 2 3 4
@@ -18,7 +18,8 @@ from fractions import Fraction
 from ...messages import AnyHint
 from .timestamps import CLOCK_RESET_SECONDS, LONG_HOLD_RATIO, LONG_HOLD_SECONDS, AudioAligner
 
-# A longer step forward counts as a change of the clock. The limit is just below the hour of daylight saving time.
+# A longer step forward is treated as a clock change, not an outage. The limit is just below one hour, so that a switch
+# to daylight saving time counts as a clock change.
 MAX_OUTAGE_SECONDS = 59 * 60
 MAX_STALLED_STEP = Fraction(1, 20)  # timestamps stand still if they advance by less than this share of a frame
 MIN_STALLED_FRAMES = 3  # fewer frames with the same timestamp are jitter

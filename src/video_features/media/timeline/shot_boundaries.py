@@ -19,8 +19,10 @@ from typing import NamedTuple
 
 from .frame_rates import as_fraction
 
-TRANSITION_THRESHOLD = 0.3  # for frames next to a cut; low, because the model is less confident at a fade's ends
-BLACK_THRESHOLD = 0.15  # of a frame's brightest pixel
+# A frame next to a cut is part of the transition above this probability. The value is low, because the model is less
+# confident at the ends of a fade.
+TRANSITION_THRESHOLD = 0.3
+BLACK_THRESHOLD = 0.15  # a frame is black if its brightest pixel is below this value
 MAX_BLACK_SECONDS = 2  # a longer run of black frames is a shot
 
 
@@ -33,7 +35,7 @@ class FrameScores(NamedTuple):
 
 
 class Transition(NamedTuple):
-    """The frames [first, stop) belong to neither shot, and `middle` is the first frame after the cut."""
+    """A transition between two shots, over the frames [first, stop). `middle` is the first frame after the cut."""
 
     first: int
     middle: int
@@ -42,7 +44,7 @@ class Transition(NamedTuple):
 
 
 class Shot(NamedTuple):
-    """The frames [first, stop), and the probability and duration of the transition that ends them."""
+    """A shot over the frames [first, stop), with the probability and duration of the transition that ends it."""
 
     first: int
     stop: int

@@ -11,9 +11,10 @@ from itertools import chain, pairwise
 from ...errors import MediaError, pluralize
 
 DEFAULT_FPS = Fraction(25)  # for a video that declares no rate
-# A larger step backward is a clock reset, as in concatenated transport streams. A smaller one is a faulty timestamp.
+# A timestamp that goes back by more than this is a clock reset, as in concatenated transport streams. A smaller step
+# back is a single faulty timestamp.
 CLOCK_RESET_SECONDS = Fraction(1, 2)
-# A smaller gap or overlap between audio chunks is rounding. FFmpeg's aresample uses the same threshold.
+# A smaller gap or overlap between audio chunks is ignored as a rounding error, as in FFmpeg's aresample.
 MIN_AUDIO_GAP_SECONDS = Fraction(1, 10)
 MAX_GAP_SECONDS = 3600  # a longer gap is a faulty timestamp
 MAX_AUDIO_OVERRUN_SECONDS = 1  # an audio timestamp that jumps further past the declared end is faulty
@@ -177,7 +178,7 @@ class PresentationClock:
         return start
 
     def _choose_timestamp(self, pts: int | None, dts: int | None) -> int | None:
-        """Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS."""
+        """Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless it has been faulty more often than the DTS."""
         if pts is None:
             self.is_unreliable = True
         elif pts <= self._last_pts:
@@ -261,7 +262,7 @@ class AudioAligner:
         ahead = seconds + self._clock_offset - position  # positive for a gap, negative for an overlap
         self.is_aligned = False
         if step is not None and -CLOCK_RESET_SECONDS <= step <= 0:
-            return Fraction(0)  # a clock that stands still carries no information
+            return Fraction(0)  # the timestamp has not advanced, so ignore it and append the chunk
         fits_original_clock = abs(seconds - position) < MIN_AUDIO_GAP_SECONDS
         if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and fits_original_clock:
             self._clock_offset = Fraction(0)  # a single timestamp was wrong; the clock was not reset

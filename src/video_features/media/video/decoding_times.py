@@ -74,7 +74,7 @@ class DecodingTimes:
         return ticks
 
     def _take_packed_time(self, pts: int | None, dts: int | None) -> int | None:
-        """Time a frame by its DTS. DivX and Xvid put two frames in one packet, so FFmpeg guesses a wrong PTS."""
+        """Return a frame's time from its DTS. FFmpeg's PTS is wrong if DivX or Xvid has packed two frames together."""
         ticks = dts
         if dts is None and pts is not None:  # flushed at the end of the stream: keep timestamps increasing
             ticks = max(pts, self._last_ticks + 1)

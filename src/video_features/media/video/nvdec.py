@@ -66,7 +66,7 @@ class GpuDecoder:
         self.skip_frame = "DEFAULT"
 
     def decode(self, packet: Packet[Any] | None) -> list[VideoFrame]:
-        """Raises GpuDecodeError if the GPU fails or does not support the frames, as after a change of bit depth."""
+        """Decode a packet. Raises GpuDecodeError if the GPU fails, or does not support a frame's bit depth or size."""
         self._context.skip_frame = self.skip_frame
         try:
             frames: list[VideoFrame] = self._context.decode(packet)

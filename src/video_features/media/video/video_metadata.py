@@ -120,8 +120,9 @@ class VideoTrackMetadata(FileTrack[Frame]):
     def _indexed_end(self) -> Fraction | None:
         """The end of an MP4's last frame in seconds, read from the packets after the last keyframe.
 
-        The duration in the header is based on decoding times. With B-frames, the last presentation time can differ from
-        it, in a slideshow by many seconds. None if the header can be trusted, or if the last packet is missing.
+        The duration in the header is based on decoding times. With B-frames, the last presentation time
+        can differ from that duration, by many seconds in a slideshow. None if the header can be trusted,
+        or if the last packet is missing.
         """
         is_reordered = self.container.format == MP4 and self.stream.codec_context.has_b_frames
         # `index_summary` is set only if the MP4's index contradicts its header.

@@ -42,7 +42,7 @@ class VideoFileTrack(VideoTrackMetadata):
 
     def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
-        self.skips_frames = False  # True if frames that no model samples may come without pixels
+        self.skips_frames = False  # True if frames that no model needs may be yielded without pixels
         self.decodes_all_packets = True  # False when seeking
         seconds_per_tick = self._time_base or 1 / self.fps
         correct_live_time = LiveVideoClock(self.fps, container.live_faults).correct if container.is_live else None
@@ -125,7 +125,7 @@ class VideoFileTrack(VideoTrackMetadata):
     def _duration(self, ticks: int | None) -> Fraction:
         """Return a frame's duration in seconds: as declared, else from the frame rate."""
         declared = (ticks or 0) * self._time_base
-        if self.fields is not None:  # it may be the duration of one field
+        if self.fields is not None:  # the declared duration may cover only one of the frame's two fields
             return max(declared, 1 / self.fps)
         return declared or 1 / self.fps
 

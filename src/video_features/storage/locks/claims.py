@@ -237,7 +237,7 @@ class ClaimManager:
     def _is_abandoned(self, path: Path, owner: str | None) -> bool:
         """Return whether the process that created a claim file has died. `owner` is the file's content."""
         if not owner:
-            # The file is being created or removed. If it stays empty for `lease_seconds`, its creator was killed.
+            # The file is being created or removed. If it stays empty for `lease_seconds`, assume its creator died.
             since = self._ownerless_since.setdefault(path, time.monotonic())
             return time.monotonic() - since >= self._lease_seconds
         self._ownerless_since.pop(path, None)
