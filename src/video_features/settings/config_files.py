@@ -200,11 +200,7 @@ class ConfigSnapshot:
         features: Sequence[str] = (),
         left_to_fast: Mapping[str, Collection[str]] | None = None,
     ) -> None:
-        """Collect a run's settings as YAML values, and derive a file name from their hash.
-
-        `by_name` has each extractor's settings. `left_to_fast` names the settings that `--fast` chose. They are not
-        saved, so that `--fast` can choose again on another machine.
-        """
+        """Collect a run's settings as YAML values, and derive a file name from their hash."""
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
         for name in SAVED_RUN_SETTINGS:
             value = getattr(run, name)

@@ -38,7 +38,7 @@ class Needs(Rule):
 class Replaces(Rule):
     """A setting in `names` disables the settings in `others`.
 
-    Their defaults and values from a recipe are ignored. Passing such a setting explicitly is an error.
+    A disabled setting is ignored if its value is a default or comes from a recipe. Passing it explicitly is an error.
     """
 
 

@@ -89,7 +89,7 @@ def setting(
     return dataclasses.field(default=default, metadata=metadata)
 
 
-# A setting of pre- or postprocessing: it leaves the model unchanged, and is saved only if it is not the default.
+# A setting of pre- or postprocessing: it leaves the model unchanged, and its default is left out of the metadata.
 processing_setting = partial(setting, changes_model=False, is_recorded_by_default=False)
 
 

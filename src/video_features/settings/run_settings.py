@@ -24,7 +24,7 @@ RAY_SETTINGS = ("address", "workers", "cpus_per_worker", "gpus_per_worker")
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RunSettings:
-    """Settings that all features of a run share. None of them affects the feature values."""
+    """Settings that all features of a run share, such as devices, inputs and outputs."""
 
     recipe: str | None = setting(
         None,

@@ -16,7 +16,7 @@ class DemoSearch:
     """A model, and what the demo searches for with it.
 
     Attributes:
-        title: How the model is called in the demo's output.
+        title: The model's display name in the demo's output.
         queries: Text queries if `is_by_text`. Otherwise, example frames as VIDEO@SECONDS, such as `a.mp4@2.5`.
     """
 

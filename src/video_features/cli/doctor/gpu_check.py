@@ -23,7 +23,7 @@ WARM_UP_RUNS = 2  # the second pass of each input shape is captured as a CUDA gr
 
 @dataclass(frozen=True)
 class Difference:
-    """The largest difference in one output, as a fraction of the CPU's largest value."""
+    """The largest difference between the GPU and the CPU in one output, relative to the largest value on the CPU."""
 
     key: str
     value: float

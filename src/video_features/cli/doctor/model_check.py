@@ -72,7 +72,7 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
 def _check_gpu(
     extractor: Extractor, reference: Extractor, device: Device, clip: Path, tolerances: dict[str, float]
 ) -> ModelReport:
-    """Compare the outputs on a GPU with the outputs of `reference` on the CPU, and describe the fast path."""
+    """Compare the outputs on a GPU with the outputs of `reference` on the CPU, and list the GPU optimizations used."""
     if device.type == "cuda":
         # Capture the graphs on a different clip, so that a graph that just repeats its old result fails the check.
         warm_up_clip = clip.with_name("warm_up.mp4")

@@ -184,7 +184,7 @@ def _describe_selection(feature: str, model: str | None) -> str:
 
 
 def _reporting_flags() -> list[click.Option]:
-    """Return the flags that are not settings, and so exist only in this command."""
+    """Return the flags that control what is printed. They are not settings, so `--config` files cannot set them."""
     flags = {
         ("--dry-run",): "Print each video's duration, frame rate and feature shapes, without extracting anything.",
         ("--profile",): "At the end, print the time spent on decoding, preprocessing, inference and writing.",

@@ -38,7 +38,7 @@ def run_and_report(
 ) -> int:
     """Run a request, printing each outcome and a summary, and return the exit status.
 
-    Predictions go to standard output, everything else to standard error. `with_logits` prints predictions in the
+    Predictions go to standard output, and status lines to standard error. `with_logits` prints predictions in the
     reference tool's format: one table per time step.
     """
     from ...runner.finishing import convert_in_background
