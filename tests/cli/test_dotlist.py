@@ -175,6 +175,17 @@ def test_values_that_are_missing_are_explained(words: list[str], message: str) -
     assert re.search(message, render(error.value, ConfigKeys()))
 
 
+@pytest.mark.parametrize("word", ["feature_type=resnet,clip", "feature_type=[resnet, clip]", "config=run.yaml"])
+def test_several_features_get_the_extract_command(word: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("run.yaml").write_text("feature: [resnet, clip]\n", encoding="utf-8")
+    with pytest.raises(SettingsError) as error:
+        dotlist_to_request(parse_dotlist([word, "video_paths=a.mp4"]))
+    message = render(error.value, ConfigKeys())
+    assert "takes one feature, got 'resnet,clip'" in message
+    assert "`video-features extract resnet,clip PATH…`" in message.replace('"', "")  # Windows may need quotes
+
+
 def test_last_value_of_a_repeated_key_wins(caplog: pytest.LogCaptureFixture) -> None:
     assert (
         dotlist_to_request(parse_dotlist([*RESNET, "batch_size=2", "batch_size=3"])).features["resnet"].batch_size == 3

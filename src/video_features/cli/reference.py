@@ -134,8 +134,14 @@ def _get_feature_name(values: Mapping[str, Any]) -> str:
         misspelled = difflib.get_close_matches(FEATURE_TYPE_KEY, values, n=1)
         if misspelled:
             raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
-    if len(names) != 1 or "," in names[0]:
+    if not names:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
+    if len(names) > 1 or "," in names[0]:
+        features = ",".join(names)
+        command = f"video-features extract {shell_quote(features)} PATH…"
+        raise SettingsError(
+            f"the key=value syntax takes one feature, got {features!r}", hints=[f"to extract several, run `{command}`"]
+        )
     # A user's own model is a `CustomFeature`, a subclass of `str` that `strip` would turn into a plain string.
     given = values.get(FEATURE_TYPE_KEY)
     return given if isinstance(given, CustomFeature) else names[0].strip()
