@@ -117,7 +117,7 @@ def add_verbose_option(command: click.Command) -> click.Command:
 
     taken = {name for param in command.params for name in param.opts}
     flags = [flag for flag in VERBOSE_FLAGS if flag not in taken]
-    help = "Also print tracebacks, and the reason for each decision."
+    help = "Print debug messages and tracebacks."
     command.params.append(
         click.Option(flags, is_flag=True, is_eager=True, expose_value=False, callback=enable, help=help)
     )

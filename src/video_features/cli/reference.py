@@ -56,8 +56,8 @@ python main.py feature_type=FEATURE video_paths=PATH [key=value …]
   python main.py config=resnet.yml video_paths=a.mp4
 
 config=FILE reads the same keys from a YAML file. Keys on the command line take precedence. --verbose adds tracebacks.
-`video-features feature_type=…` is the same command, and needs no clone.
-This is the syntax of the reference tool. See `video-features --help` for the native syntax and all settings.
+`video-features feature_type=…` is equivalent, and works without a clone of the repository.
+This is the syntax of v-iashin/video_features. See `video-features --help` for the native syntax and all settings.
 feature_type is one of: """
 
 REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}

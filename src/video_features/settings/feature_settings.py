@@ -114,7 +114,7 @@ class FeatureSettings:
     batch_size: int | None = setting(
         None,
         "Inputs per forward pass.  [default: on a GPU, up to 128 frames or seconds of audio, and fewer if frames are "
-        "large or memory runs out; on a CPU 1, because larger batches are no faster, or 8 frames' worth in bf16]",
+        "large or memory runs out; on a CPU, 1 input, or up to 8 frames with bf16]",
         group=Group.SPEED,
         metavar="N",
         changes_values=False,
@@ -122,8 +122,9 @@ class FeatureSettings:
     )
     fast: bool = setting(
         False,
-        "Use the fastest settings that give practically the same results: bf16 if the device has it "
-        "and the model tolerates it (cosine of at least 0.999), and longer windows for shots. Samples the same frames.",
+        "Use the fastest settings that give practically the same results: bf16 if the device supports it and the "
+        "model stays accurate (cosine similarity of at least 0.999), and longer windows for shot detection. Frame "
+        "sampling is unchanged.",
         group=Group.SPEED,
         changes_values=False,
     )
@@ -136,8 +137,9 @@ class FeatureSettings:
     )
     precision: Precision = setting(
         "fp32",
-        "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX: faster "
-        "there, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs: about 3 digits.",
+        "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX. It is "
+        "faster, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs, and is accurate to about 3 "
+        "digits.",
         group=Group.SPEED,
         changes_model=False,
     )
@@ -172,8 +174,8 @@ class FeatureSettings:
     )
     every: str | None = processing_setting(
         None,
-        "One embedding per step of this length, in seconds (1.5s) or source frames (16f). The steps are the same for "
-        "every feature.",
+        "Compute one embedding per time step of this length, in seconds (1.5s) or source frames (16f). The steps are "
+        "the same for every feature.",
         group=Group.STEPS,
         metavar="LENGTH",
     )
@@ -187,15 +189,15 @@ class FeatureSettings:
     window: str | None = processing_setting(
         None,
         Message(
-            "With {every} or {steps}: the footage that each embedding sees, such as 2s or 64f.  [default: the step; "
-            "for a clip model with {every}, its own clip]"
+            "With {every} or {steps}: the length of the input window for each embedding, such as 2s or 64f.  "
+            "[default: the step length; for a clip model with {every}, the model's clip length]"
         ),
         group=Group.STEPS,
         metavar="LENGTH",
     )
     anchor: Literal["start", "center", "end"] = processing_setting(
         "start",
-        Message("With {every} or {steps}: the point at which a window lines up with its step."),
+        Message("With {every} or {steps}: align each window with its time step at the start, center or end."),
         group=Group.STEPS,
     )
 
@@ -282,9 +284,9 @@ class OutputSettings(FeatureSettings):
 
     pool: Literal["mean", "cls", "tokens"] | None = setting(
         None,
-        "Output of the selected layers or modules, or else of the last feature map: the mean over its positions, the "
-        "class token (cls), or all of it with channels last (tokens).  [default: the model's embedding; for layers "
-        "and modules, mean]",
+        "How to pool the selected layers or modules, or the last feature map if none are selected: average all "
+        "positions (mean), take the class token (cls), or keep all positions, with channels last (tokens).  [default: "
+        "the model's embedding; for layers and modules, mean]",
         group=Group.LAYERS,
         is_recorded_by_default=False,
     )
@@ -298,15 +300,16 @@ class OutputSettings(FeatureSettings):
     )
     layers: LayerNumbers | Literal["all"] | None = setting(
         None,
-        "For a transformer: several layers from one forward pass, such as 4,8,12 or all, as one array (N, layers, …).",
+        "For a transformer: save several layers from one forward pass, such as 4,8,12 or all, as one array (N, "
+        "layers, …).",
         group=Group.LAYERS,
         metavar="N,N…|all",
         is_recorded_by_default=False,
     )
     modules: ModuleNames | None = setting(
         None,
-        "Save the outputs of these submodules, such as layer3,layer4, each under its name. A wrong name lists the "
-        "candidates.",
+        "Save the outputs of these submodules, such as layer3,layer4, each under its name. If a name is unknown, the "
+        "error lists the available modules.",
         group=Group.LAYERS,
         metavar="NAME,NAME…",
         is_recorded_by_default=False,
@@ -341,8 +344,8 @@ class AudioSettings(OutputSettings):
     )
     channels: Literal["mean", "left", "right", "loudest", "downmix"] = processing_setting(
         "mean",
-        "How to convert to mono: the mean of all channels, the left or right one, the loudest one (decodes the audio "
-        "twice), or a downmix weighted by channel layout, like ffmpeg -ac 1.",
+        "How to convert to mono: the mean of all channels, the left or right channel, the loudest channel (decodes "
+        "the audio twice), or a downmix weighted by channel layout, like ffmpeg -ac 1.",
         group=Group.DECODING,
     )
 

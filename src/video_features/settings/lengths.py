@@ -38,5 +38,5 @@ def parse_length(name: str, value: object) -> Length:
     seconds = SECONDS_PATTERN.fullmatch(text)
     if seconds and Fraction(seconds[1]) >= MIN_SECONDS:
         return Length(Fraction(seconds[1]).limit_denominator())  # 0.3333333333333333 becomes exactly 1/3
-    expected = "seconds from 0.001s on, such as 1.5s or 1/3s, or whole frames, such as 16f"
+    expected = "seconds (at least 0.001s), such as 1.5s or 1/3s, or whole frames, such as 16f"
     raise SettingsError(Message("{} must be {}, got {}", Setting(name), expected, short_repr(value)))

@@ -65,33 +65,37 @@ class RunSettings:
     )
     assume_unchanged: bool = setting(
         False,
-        "Keep outputs that differ only in the code or attributes of your own model, in this run and in later runs. "
-        "Other weights or settings still conflict.",
+        "Treat existing outputs as up to date if only the code or attributes of your own model have changed. Later "
+        "runs remember this choice. Changed weights or settings still cause a conflict.",
     )
     verify: bool = setting(
         False,
         "Read existing outputs in full, and recompute those that fail their checksum or contain NaN or infinity.",
     )
-    pattern: str | None = setting(None, "Files to select from a folder passed as PATH: '*.mp4'.", metavar="GLOB")
+    pattern: str | None = setting(
+        None, "Select only matching files from a folder passed as PATH, such as '*.mp4'.", metavar="GLOB"
+    )
     recursive: bool = setting(
-        False, "Take all videos in a folder passed as PATH and in its subfolders. The outputs keep the subfolders."
+        False, "Process all videos in a folder passed as PATH and its subfolders. Outputs mirror the folder structure."
     )
     prune: bool = setting(
         False,
-        "Afterwards, remove all outputs of the videos that are gone from the folders passed as PATH.",
+        "After the run, remove all outputs of videos that no longer exist in the folders passed as PATH.",
     )
     batch_across_videos: bool = setting(True, "Fill batches with inputs from several videos.")
     source_fps: float | None = setting(
         None,
         "Frame rate of image folders, multi-page TIFFs, arrays, raw MJPEG, and raw H.264 or HEVC that declares no "
-        "rate. Other videos keep their own rate. Also applies to lists that give positions in frames.",
+        "rate. Other videos keep their own rate. Also converts frame numbers in input tables to seconds.",
         metavar="FPS",
         bounds=FPS_BOUNDS,
     )
-    retry_failed: bool = setting(False, "Process only videos that failed in a previous run; without PATH, all of them.")
+    retry_failed: bool = setting(
+        False, "Process only videos that failed in a previous run. Without PATH, retry all failed videos."
+    )
     shard: str | None = setting(
         None,
-        "Split the inputs into N equal shards and process only shard I (1/N to N/N), regardless of other processes.",
+        "Split the inputs into N equal shards and process only shard I (1/N to N/N), independently of other processes.",
         metavar="I/N",
     )
     isolate: bool = setting(False, "Decode in a subprocess, so that a decoder crash or hang fails only that video.")
@@ -124,8 +128,8 @@ class RunSettings:
     address: str | None = setting(
         None,
         Message(
-            "With {engine}: auto (this machine's cluster), local (start a cluster here for the run) or "
-            "ray://HOST:PORT.  [default: auto if this machine is in a cluster, else local]",
+            "With {engine}: the cluster to use, which is auto (this machine's cluster), local (start a cluster here "
+            "for the run) or ray://HOST:PORT.  [default: auto if this machine is in a cluster, else local]",
             engine="ray",
         ),
         metavar="ADDRESS",
@@ -172,7 +176,7 @@ class RunSettings:
         if len(self.device_names) > MAX_DEVICES:
             raise SettingsError(
                 Message(
-                    "{devices} must name at most {} devices, each with a process of its own, got {}",
+                    "{devices} must name at most {} devices (one process each), got {}",
                     MAX_DEVICES,
                     len(self.device_names),
                 )

@@ -75,7 +75,7 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
             raise SettingsError(cause, hints=["give only one of them"])
     for name in _list_unused_rates(settings):
         if name in given:  # only warn, because the rate may be meant for another model of the run
-            hint = Hint("{stack_size} sets their number")
+            hint = Hint("{stack_size} sets the number of frames")
             log.warning(
                 Message("{} ignores {}, as it spreads its frames over each window", owner, Setting(name), hints=[hint])
             )
@@ -94,7 +94,7 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
     elif group is Group.STEPS:
         reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
     elif group in (Group.FRAMES, Group.PIXELS):
-        reason = f"does not apply to {feature}: it takes no frames, or needs them as they are"
+        reason = f"does not apply to {feature}: it takes no frames, or needs them unmodified"
     else:
         return None
     return Message("{} {}", option or Setting(name), reason, hints=["remove it"])

@@ -21,10 +21,11 @@ class VideoModelSettings(VisualSettings, AudioSettings, without=UNSUPPORTED_SETT
     """Settings of a `VideoModel`. Derive from it to add your own."""
 
     runtime: Literal["auto", "torch"] = setting(
-        "auto", "With either value, the model's code runs as it is written.", changes_values=False
+        "auto", "Inference runtime. auto and torch both run the model's code unmodified.", changes_values=False
     )
     colours: Literal["bt601", "tagged"] = processing_setting(
         "tagged",
-        "Matrix for YUV to RGB conversion: tagged, the one declared in the file, or bt601 for every video.",
+        "Matrix for YUV to RGB conversion: tagged uses the matrix declared in the file; bt601 uses BT.601 for every "
+        "video.",
         is_recorded_by_default=True,
     )

@@ -64,7 +64,7 @@ class VisualSettings(FeatureSettings):
     )
     frame_step: int | None = processing_setting(
         None,
-        Message("Take the frames 0, N, 2N and so on, in place of {extraction_fps}."),
+        Message("Sample every Nth frame (0, N, 2N and so on) instead of using {extraction_fps}."),
         group=Group.FRAMES,
         metavar="N",
         bounds=STEP_SIZE_BOUNDS,
@@ -72,8 +72,9 @@ class VisualSettings(FeatureSettings):
     sampling: Literal["middle", "first", "linspace"] = processing_setting(
         "middle",
         Message(
-            "Which frame stands for each interval of {extraction_fps}, {extraction_total} or a clip's {window}: the "
-            "middle or the first one. linspace spreads the frames from the very first to the very last."
+            "How frames are sampled with {extraction_fps}, {extraction_total} or a clip's {window}: take the middle "
+            "or the first frame of each sampling interval, or space the samples evenly from the first frame to the "
+            "last (linspace)."
         ),
         group=Group.FRAMES,
     )
@@ -82,7 +83,8 @@ class VisualSettings(FeatureSettings):
     )
     mean: tuple[float, ...] | None = processing_setting(
         None,
-        "Mean to subtract from pixels in 0 … 1: one number, or one per channel.  [default: the model's]",
+        "Mean to subtract from pixel values scaled to the range 0 to 1: one number, or one per channel.  [default: "
+        "the model's]",
         group=Group.PIXELS,
         metavar="R,G,B",
     )
@@ -94,8 +96,9 @@ class VisualSettings(FeatureSettings):
     )
     interpolation: Interpolation | None = processing_setting(
         None,
-        "Resize filter. Pillow's: nearest, bilinear, bicubic, lanczos, box or hamming. Other libraries have a prefix, "
-        "as in torch-bilinear (F.interpolate), torchvision-bicubic or opencv-area.  [default: the model's]",
+        "Resize filter: nearest, bilinear, bicubic, lanczos, box or hamming from Pillow. Filters from other libraries "
+        "have a prefix, as in torch-bilinear (F.interpolate), torchvision-bicubic or opencv-area.  [default: the "
+        "model's]",
         group=Group.PIXELS,
         metavar="FILTER",
     )
@@ -132,8 +135,8 @@ class VisualSettings(FeatureSettings):
     )
     colours: Literal["bt601", "tagged"] = processing_setting(
         "bt601",
-        "Matrix for YUV to RGB conversion: bt601 for every video, or tagged, the one declared in the file, which "
-        "players and ffmpeg use. They differ for most HD videos, which are tagged BT.709.",
+        "Matrix for YUV to RGB conversion: bt601 uses BT.601 for every video; tagged uses the matrix declared in the "
+        "file, as players and ffmpeg do. The results differ for most HD videos, which are tagged BT.709.",
         group=Group.DECODING,
     )
     tone_map: Literal["mobius", "hable"] | None = processing_setting(
@@ -144,7 +147,7 @@ class VisualSettings(FeatureSettings):
     )
     bit_depth: int | None = processing_setting(
         None,
-        "Significant bits in 16-bit frames, such as 12 for a camera whose values end at 4095. Other frames are not "
+        "Significant bits in 16-bit frames, such as 12 for a camera whose maximum value is 4095. Other frames are not "
         "affected.  [default: all 16]",
         group=Group.RENDERING,
         metavar="BITS",
@@ -172,8 +175,8 @@ class VisualSettings(FeatureSettings):
         "cpu",
         Message(
             "Video decoder: cpu, or nvdec on the NVIDIA GPU that runs the model. Results are identical, except that "
-            "nvdec conceals bitstream errors differently and without a warning. Unsupported formats, and {damaged} or "
-            "fail, fall back to the CPU.",
+            "nvdec conceals bitstream errors differently and without a warning. Decoding falls back to the CPU for "
+            "unsupported formats, and with {damaged} or fail.",
             damaged="drop",
         ),
         group=Group.SPEED,
@@ -212,7 +215,7 @@ def _to_channel_values(name: str, values: tuple[float, ...]) -> tuple[float, ...
 
 def _check_box(box: tuple[int, ...]) -> None:
     if len(box) != 4 or min(box[:2]) < 0 or min(box[2:]) < 1:
-        expected = "X,Y,W,H in pixels, with X and Y from 0 and W and H from 1"
+        expected = "X,Y,W,H in pixels, with X and Y at least 0, and W and H at least 1"
         raise SettingsError(Message("{box} must be {}, got {}", expected, short_repr(box)))
 
 
@@ -261,7 +264,7 @@ class SizeSettings(CropSettings):
         if self.resize is not None and not re.fullmatch(r"[1-9]\d{0,3}(x[1-9]\d{0,3})?", self.resize):
             raise SettingsError(
                 Message(
-                    "{resize} must be a side, such as 256, or a width and height, 340x256, got {}",
+                    "{resize} must be a side, such as 256, or a width and height, such as 340x256, got {}",
                     short_repr(self.resize),
                 )
             )
@@ -281,7 +284,7 @@ class ResizeSettings(SizeSettings):
         None,
         Message(
             "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
-            "resized to at least this side.  [default: the model's training resolution]"
+            "resized to at least this size.  [default: the model's training resolution]"
         ),
         group=Group.SIZE,
         metavar="PIXELS",
@@ -344,8 +347,8 @@ class FrameSettings(VisualSettings, OutputSettings):
     keyframes: bool = processing_setting(
         False,
         Message(
-            "Decode only keyframes; each embedding lasts until the next. With {extraction_fps}, at most that many per "
-            "second."
+            "Decode only keyframes. Each embedding covers the time until the next selected frame. With "
+            "{extraction_fps}, select at most that many frames per second."
         ),
         group=Group.SKIPPING,
     )
@@ -362,8 +365,8 @@ class FrameSettings(VisualSettings, OutputSettings):
     max_gap_seconds: float | None = processing_setting(
         None,
         Message(
-            "With {keyframes}: add frames where they are further apart than this.  [default: 10; at least twice "
-            "{min_gap_seconds}]"
+            "With {keyframes}: sample extra frames where keyframes are further apart than this.  [default: 10; at "
+            "least twice {min_gap_seconds}]"
         ),
         group=Group.SKIPPING,
         metavar="SECONDS",
@@ -371,9 +374,9 @@ class FrameSettings(VisualSettings, OutputSettings):
     )
     min_change: float | None = processing_setting(
         None,
-        "Skip a frame, and extend the previous embedding, unless the mean brightness or color of some small region "
-        "has changed by this fraction of the full range since the last embedded frame, or one pixel by ten times as "
-        "much. 0.04 suits most videos.",
+        "Skip frames that barely differ from the last embedded frame, and extend that embedding's time range instead. "
+        "A frame is embedded if the mean brightness or color of any small region has changed by this fraction of the "
+        "full range, or if any pixel has changed by ten times as much. 0.04 suits most videos.",
         group=Group.SKIPPING,
         metavar="FRACTION",
         bounds=Bounds(0, 1, "it is a fraction of the range from black to white; try 0.04"),
@@ -446,8 +449,8 @@ class ClipSettings(VisualSettings, OutputSettings):
     extraction_total: int | None = processing_setting(
         None,
         Message(
-            "Number of frames to sample, evenly spaced over the video or segment, in place of a frame rate. As many "
-            "as {stack_size} give one clip."
+            "Number of frames to sample, evenly spaced over the video or segment, instead of using a frame rate. Set "
+            "it equal to {stack_size} to get exactly one clip."
         ),
         group=Group.RATE,
         metavar="N",

@@ -37,7 +37,8 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     metavar="TABLE|DIR",
     multiple=True,
     shell_complete=completion.complete_file,
-    help="Tables with path, label and optional times, label files of single videos, or a folder of class folders.",
+    help="The labels: a table with the columns path and label (and optionally time ranges), one label file per video, "
+    "or a folder with one subfolder of videos per class. Can be repeated.",
 )
 @click.option(
     "-o",
@@ -49,52 +50,81 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     help="Save the predicted time ranges as .csv, .json or .parquet.",
 )
 @click.option("--background", metavar="NAME", help="Assign this class to the unlabeled parts of labeled videos.")
-@click.option("--group", metavar="COLUMN", help="Cross-validate by this column, such as subject.  [default: by video]")
-@click.option("--feature", metavar="NAME", help="Use only this feature or model.  [default: the best one]")
+@click.option(
+    "--group",
+    metavar="COLUMN",
+    help="Group the cross-validation folds by this column of the labels, such as subject.  [default: by video]",
+)
+@click.option(
+    "--feature",
+    metavar="NAME",
+    help="Use only this feature or model.  [default: the feature with the best balanced accuracy]",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
-@_file_option("--figure", "Save the confusion matrix and the ranking as .png, .svg or .pdf.")
+@_file_option("--figure", "Save the confusion matrix and the ranking of the features as .png, .svg or .pdf.")
 @_file_option("--save-classifier", "Save the classifier as safetensors.")
-@_file_option("--classifier", "Apply a saved classifier. With --labels, also evaluate it on them.")
-@_choice_option("--method", ["linear", "knn"], "A linear probe, or k-nearest neighbors.")
-@click.option("--balance", is_flag=True, help="With linear: give rare classes as much weight as frequent ones.")
-@click.option(
-    "--neighbors", default=5, metavar="K", show_default=True, help="With knn: the number of neighbors that vote."
+@_file_option(
+    "--classifier", "Apply a saved classifier instead of training. With --labels, also evaluate the classifier."
 )
-@click.option("--folds", default=5, metavar="N", show_default=True, help="Folds of the cross-validation.")
-@_choice_option("--overlap", ["refuse", "combine", "shortest"], "What to do where two labels overlap.")
+@_choice_option("--method", ["linear", "knn"], "The classifier to train: a linear probe, or k-nearest neighbors.")
+@click.option("--balance", is_flag=True, help="With --method linear: weight all classes equally, however rare.")
 @click.option(
-    "--per", type=click.Choice(["step", "video"]), help="What to classify.  [default: step if labels have times]"
+    "--neighbors",
+    default=5,
+    metavar="K",
+    show_default=True,
+    help="With --method knn: the number of neighbors that vote.",
 )
-@_choice_option("--predict", ["unlabeled", "all"], "Which videos to predict.")
+@click.option("--folds", default=5, metavar="N", show_default=True, help="Number of cross-validation folds.")
+@_choice_option(
+    "--overlap",
+    ["refuse", "combine", "shortest"],
+    "How to handle overlapping labels: report an error (refuse), form a joint class such as eat+walk (combine), "
+    "or use the label of the shortest time range (shortest).",
+)
+@click.option(
+    "--per",
+    type=click.Choice(["step", "video"]),
+    help="Classify each time step, or each video's mean embedding.  [default: step if the labels have time "
+    "ranges, otherwise video]",
+)
+@_choice_option("--predict", ["unlabeled", "all"], "The videos to predict labels for.")
 @click.option(
     "--smooth-seconds",
     cls=AliasedOption,
     aliases=("--smooth",),
     type=float,
     metavar="SECONDS",
-    help="Smoothing window.  [default: from the labels]",
+    help="Width of the moving average over the predicted probabilities.  [default: the 10th percentile of the labeled "
+    "durations, at most 5]",
 )
 @click.option("--key", metavar="NAME", help="Use only this output or saved layer, such as rgb or layer8.")
 @click.option(
-    "--label-column", default="label", metavar="COLUMN", show_default=True, help="The column with the classes."
+    "--label-column", default="label", metavar="COLUMN", show_default=True, help="The column with the class names."
 )
-@click.option("--video-root", metavar="DIR", help="The folder or pattern of the videos, if the table has IDs.")
+@click.option(
+    "--video-root",
+    metavar="DIR",
+    help="Folder or path template of the videos, if the labels have video IDs instead of paths.",
+)
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
-@click.option("--source-fps", type=float, metavar="FPS", help="The frame rate, if the table has frame numbers.")
+@click.option(
+    "--source-fps", type=float, metavar="FPS", help="Frame rate for converting frame numbers in the labels to seconds."
+)
 def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
-    """Train a classifier on the features in FOLDER, cross-validate it by video, and label the other videos.
+    """Train a classifier on the features in FOLDER, cross-validate it, and predict labels for unlabeled videos.
 
     \b
-    Rank the features in the folder, and predict with the best:
+    Evaluate every feature in the folder, and predict with the most accurate feature:
       video-features classify features/ --labels labels.csv -o predicted.csv
-    Find events among unlabeled time, and keep the classifier for new videos:
+    Detect events, with unlabeled time as the background class, then apply the classifier to new videos:
       video-features classify features/ --labels events.csv --background none --save-classifier events.safetensors
       video-features classify new/ --classifier events.safetensors -o predicted.csv
     Train on data/train/CLASS/ and evaluate on data/test/CLASS/, or evaluate a saved classifier:
       video-features classify features/ --labels data/
       video-features classify new/ --classifier events.safetensors --labels held_out.csv
 
-    It needs: pip install "video_features[classify]".
+    This command requires the classify extra: pip install "video_features[classify]".
     """
     from ...analysis.classification.classification import format_classification
     from ...analysis.classification.classify import classify as run

@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
     aliases=("--scores",),
     metavar="NAME,…",
     multiple=True,
-    help="[default: fd,kd; for audio, fd,kad]",
+    help="Comma-separated metrics to compute, from the lists above.  [default: fd,kd; for audio, fd,kad]",
 )
 @click.option("--texts", metavar="FILE", help="The prompt of each video: a table with the columns video and text.")
-@click.option("--feature", metavar="NAME", help="The feature or model to use, if the runs share several.")
+@click.option("--feature", metavar="NAME", help="The feature or model to use, if the folders have several in common.")
 @click.option("--key", metavar="NAME", help="The output to use, such as flow.  [default: the first embedding]")
 @click.option(
     "-o",
@@ -35,36 +35,47 @@ log = logging.getLogger(__name__)
     cls=AliasedOption,
     aliases=("--save-summary",),
     metavar="FILE.npz",
-    help="Save the statistics of REFERENCE, for use in its place.",
+    help="Save the statistics of REFERENCE as a summary file, which can be passed as REFERENCE later.",
 )
 @click.option(
     "--sample-rows",
     metavar="N",
     default=10_000,
     show_default=True,
-    help="Maximum samples per set for kd, kad, prdc, fad_inf and inception_score.",
+    help="Maximum number of embeddings per set for kd, kad, prdc, fad_inf and inception_score.",
 )
-@click.option("--ddof", type=int, metavar="0|1", help="fd divides covariances by N − DDOF.  [default: per recipe or 1]")
-@click.option("--force", is_flag=True, help="Compare even if weights or settings differ, and note it in the result.")
+@click.option(
+    "--ddof",
+    type=int,
+    metavar="0|1",
+    help="For fd: divide covariances by N (0) or by N − 1 (1).  [default: as in the recipe's published metric, "
+    "otherwise 1]",
+)
+@click.option(
+    "--force", is_flag=True, help="Compare even if weights or settings differ. The result lists the mismatches."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
 def compare(as_json: bool, **options: Any) -> None:
-    """Compare the features in the output folder GENERATED with REFERENCE, an output folder or a saved summary.
+    """Compute FVD, FAD and other metrics from the saved features of real and generated videos.
+
+    REFERENCE and GENERATED are output folders of `extract`, or summary files saved with --output. Omit GENERATED to
+    save a summary, or to compute metrics that need no reference.
 
     \b
-    FVD of two folders of videos (for audio, use the recipe fad-vggish):
+    Compute FVD between two folders of videos (for audio, use the recipe fad-vggish):
       video-features extract --recipe fvd real/ -o features/real
       video-features extract --recipe fvd generated/ -o features/generated
       video-features compare features/real features/generated
 
     \b
-    Distances, lower is better:
+    Distances (lower is better):
       fd               Fréchet distance: FVD or FAD, depending on the recipe
       kd, kad, jedi    kernel distances, which need fewer videos
       fad_inf          fd, extrapolated to infinitely many samples
       per_video        fd of each video, to find outliers
-    Higher is better; only prdc needs a reference:
+    Other metrics (higher is better; only prdc needs a reference):
       prdc             precision, recall, density and coverage
-      clip_score       similarity of frames to their --texts; for audio, clap_score
+      clip_score       similarity of frames to the prompts in --texts; for audio, clap_score
       consistency      temporal consistency within each video
       inception_score  confidence and diversity of the predicted classes
     """

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from ...cutting.job import CutJob
 
 
-@click.command(short_help="Cut the rows of a segment table into video files.")
+@click.command(short_help="Cut clips from videos, using a table of time ranges.")
 @click.argument("table", shell_complete=completion.complete_file)
 @click.option(
     "-o",
@@ -42,13 +42,14 @@ if TYPE_CHECKING:
 @click.option(
     "--size",
     metavar="SIDE|WIDTHxHEIGHT",
-    help="480 scales the shorter side; 832x480 scales, then crops the center.  [default: the source's size]",
+    help="Frame size of the clips: 480 resizes the shorter side; 832x480 resizes and center-crops.  [default: the "
+    "source's size]",
 )
 @click.option(
     "--frames",
     type=int,
     metavar="N",
-    help="Keep the first N frames of each row. Shorter rows are reported and get no file; nothing is padded.",
+    help="Keep the first N frames of each time range. Shorter ranges are reported and skipped, not padded.",
 )
 @click.option("--audio/--no-audio", default=True, help="Keep or drop the audio.  [default: keep]")
 @click.option(
@@ -59,10 +60,10 @@ if TYPE_CHECKING:
 @click.option("--video-stream", metavar="INDEX|LANGUAGE", help="Video stream to keep, selected like --audio-stream.")
 @click.option("--deinterlace", is_flag=True, help="Deinterlace with yadif.  [default: keep the fields and their order]")
 @click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
-@click.option("--crf", type=float, metavar="CRF", help="Quality of x264, from 0 (lossless) to 51.  [default: 18]")
-@click.option("--preset", metavar="NAME", help="Speed of x264, from ultrafast to veryslow.  [default: veryfast]")
+@click.option("--crf", type=float, metavar="CRF", help="x264 quality, from 0 (lossless) to 51 (worst).  [default: 18]")
+@click.option("--preset", metavar="NAME", help="x264 preset, from ultrafast to veryslow.  [default: veryfast]")
 @click.option("--overwrite", is_flag=True, help="Replace clips whose row, source or settings have changed.")
-@click.option("--prune", is_flag=True, help="Remove the clips that `cut` wrote and that TABLE no longer has.")
+@click.option("--prune", is_flag=True, help="Remove previously cut clips that are no longer listed in TABLE.")
 @click.option(
     "--video-root",
     metavar="DIR",
@@ -70,7 +71,12 @@ if TYPE_CHECKING:
     help="Folder or URL that the table's paths are relative to, or the folder that the videos were moved to.",
 )
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
-@click.option("--source-fps", type=float, metavar="FPS", help="Frame rate of image folders and of frame numbers.")
+@click.option(
+    "--source-fps",
+    type=float,
+    metavar="FPS",
+    help="Frame rate of image folders. Also converts frame numbers in TABLE to seconds.",
+)
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and failures.")
 @click.option("--log-json", is_flag=True, help="Log to standard error as JSON, one object per line.")
 def cut(
@@ -84,15 +90,17 @@ def cut(
     log_json: bool,
     **options: Any,
 ) -> None:
-    """Write a file for each row of TABLE, with exactly the frames that `extract` selects for it.
+    """Cut one clip per row of TABLE, with exactly the frames that `extract` selects for the row's time range.
 
     \b
       video-features cut hits.csv -o clips
       video-features cut hits.csv -o clips --copy
       video-features cut shots.csv -o dataset --fps 16 --size 832x480 --frames 81
 
-    TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Files are
-    named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
+    TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Clips are
+    named after the id column if there is one, and otherwise after the source video and the time range. metadata.csv in
+    the output folder lists the clips, along with the table's other columns.
+
     Runs are resumable, and only files that `cut` wrote are ever replaced or removed.
     """
     from ...cutting.clip import CutSettings

@@ -20,7 +20,12 @@ if TYPE_CHECKING:
 
 @click.command(short_help="Find near-duplicate videos and excerpts.", context_settings={"allow_extra_args": True})
 @click.argument("folder", shell_complete=completion.complete_folder)
-@click.option("--threshold", type=float, metavar="COSINE", help="Minimum cosine similarity of matching embeddings.")
+@click.option(
+    "--threshold",
+    type=float,
+    metavar="COSINE",
+    help="Minimum cosine similarity of matching embeddings. If omitted, print sample pairs at several thresholds.",
+)
 @click.option(
     "--against",
     metavar="DIR",
@@ -34,12 +39,23 @@ if TYPE_CHECKING:
     shell_complete=completion.complete_folder,
     help="Keep the videos in this folder rather than their copies elsewhere. Repeat in order of priority.",
 )
-@click.option("--share", default=0.8, metavar="SHARE", show_default=True, help="Fraction of a video that must match.")
-@click.option("--feature", metavar="NAME", help="The feature or model to use, if the run has several.")
+@click.option(
+    "--share",
+    default=0.8,
+    metavar="SHARE",
+    show_default=True,
+    help="Fraction of a video's duration that must match another video to count as a duplicate.",
+)
+@click.option("--feature", metavar="NAME", help="The feature or model to use, if FOLDER has several.")
 @click.option(
     "--key", metavar="NAME", help="The output to use, if the feature has several.  [default: the first embedding]"
 )
-@click.option("--with-flat", is_flag=True, help="Also compare black, uniform and silent inputs. Loads no model.")
+@click.option(
+    "--with-flat",
+    is_flag=True,
+    help="Also compare blank content, such as solid colors and silence. By default, the model is loaded to detect and "
+    "exclude blank content.",
+)
 @click.option(
     "-o",
     "--output",
@@ -62,7 +78,7 @@ def duplicates(folder: str, output: str | None, as_json: bool, **options: Any) -
     Check a test set for leakage from the training set:
       video-features duplicates features/test --against features/train
 
-    Outputs of --per shot are compared shot by shot.
+    Features extracted with --per shot are compared shot by shot.
     """
     if extra := click.get_current_context().args:
         first, second = (shell_quote(display_location(path)) for path in (folder, extra[0]))

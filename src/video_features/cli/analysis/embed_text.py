@@ -19,12 +19,12 @@ from ..completion import complete_feature, model_option
 @model_option("The model used with `extract`.")
 @click.option("--weights", metavar="FILE", help="The checkpoint used with `extract`, if any.")
 @click.option("--modality", metavar="NAME", help="With pe_av and embeddinggemma: the modality used with `extract`.")
-@click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the dimensions kept by `extract`.")
+@click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the embedding size used with `extract`.")
 @click.option(
     "--pool",
     type=click.Choice(["tokens"]),
-    help="Save the last hidden state of each token: (texts, tokens, width), padded with zeros, or with an --output "
-    "that ends in .npz, one array per text.",
+    help="Save the last hidden state of each token, as a zero-padded array of shape (texts, tokens, width). If "
+    "--output ends in .npz, save one array per text instead.",
 )
 @click.option("--normalize", is_flag=True, help="L2-normalize the embeddings, like `extract --normalize`.")
 @click.option(
@@ -42,7 +42,7 @@ def embed_text(
     """Embed TEXTS with the text encoder of FEATURE, and save them as a .npy file with one row per text.
 
     \b
-    For models with a joint text embedding space:
+    The model must embed text in the same space as video or audio, as CLIP and CLAP do:
       video-features embed-text clip "a dog jumps over a fence" --normalize
       video-features embed-text clap "rain" "applause" -o sounds.npy
     """

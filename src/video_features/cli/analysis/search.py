@@ -21,12 +21,23 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
 @click.argument("folder", shell_complete=completion.complete_folder)
 @click.argument("text", nargs=-1)
 @click.option("--image", metavar="FILE", multiple=True, help="Find frames that resemble an image.")
-@click.option("--like", metavar="VIDEO[@TIME]", multiple=True, help="Find moments like a.mp4@12, a.mp4@12-15 or a.mp4.")
-@click.option("--said", metavar="WORDS", multiple=True, help="Find a word or a phrase in the outputs of `speech`.")
 @click.option(
-    "--queries", metavar="FILE", help="One text per line, or JSON Lines or CSV with query, image, like or said."
+    "--like",
+    metavar="VIDEO[@TIME]",
+    multiple=True,
+    help="Find moments that resemble an example: a time in seconds (a.mp4@12), a time range (a.mp4@12-15) or a whole "
+    "video (a.mp4).",
 )
-@click.option("--top", type=int, metavar="N", help="Hits per query.  [default: 10; with --said, all]")
+@click.option(
+    "--said", metavar="WORDS", multiple=True, help="Find a word or a phrase in transcripts from `extract speech`."
+)
+@click.option(
+    "--queries",
+    metavar="FILE",
+    help="Read queries from a text file with one query per line, or from JSON Lines or CSV with a field named "
+    "query, image, like or said.",
+)
+@click.option("--top", type=int, metavar="N", help="Maximum number of hits per query.  [default: 10; with --said, all]")
 @click.option(
     "-o",
     "--output",
@@ -43,22 +54,27 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     aliases=("--pad",),
     default=0.0,
     metavar="SECONDS",
-    help="Widen each hit on both sides.",
+    help="Extend each hit by this many seconds on both sides.",
 )
-@click.option("--feature", metavar="NAME", help="The feature or model to use, if several fit the query.")
+@click.option("--feature", metavar="NAME", help="The feature or model to use, if several in FOLDER support the query.")
 @click.option("--key", metavar="NAME", help="The output or saved layer to search.  [default: the first embedding]")
-@click.option("--min-score", type=float, metavar="COSINE", help="Omit hits with a lower score.")
-@click.option("--min-probability", type=float, metavar="P", help="With SigLIP: omit less probable hits, e.g. 0.01.")
+@click.option("--min-score", type=float, metavar="COSINE", help="Omit hits that score below this value.")
+@click.option(
+    "--min-probability",
+    type=float,
+    metavar="P",
+    help="With SigLIP: omit hits whose match probability is below this value, such as 0.01.",
+)
 @click.option("--merge/--no-merge", default=True, help="Merge neighboring time steps into one hit.  [default: merge]")
 def search(folder: str, as_json: bool, **options: Any) -> None:
     """Find the moments that match each TEXT, using the features in FOLDER.
 
     \b
-    Index videos once, then search them and cut the hits out:
+    Index videos once, then search them and save the hits as clips:
       video-features extract siglip videos/ --fps 1 -o index
       video-features search index "a dog jumps over a fence" --top 5 -o hits.csv
       video-features cut hits.csv -o clips/
-    Other kinds of queries, each of which may be repeated:
+    Search by image, example or spoken words (each option can be repeated):
       video-features search index --image photo.jpg
       video-features search index --like videos/a.mp4@12-15
       video-features search index --said "gradient descent"

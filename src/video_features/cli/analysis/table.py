@@ -29,9 +29,18 @@ MAX_TEXT_LENGTH = 30
     type=click.Choice(["video", "shot", "segment", "step"]),
     help="What each row of the table describes.  [default: video]",
 )
-@click.option("--segments", metavar="FILE", help="A table of time ranges, whose rows and columns are kept.")
-@click.option("--where", metavar="SQL", help="Keep only the rows that meet this condition.")
-@click.option("--text", metavar="TEXT", multiple=True, help="Add the cosine similarity to this text. Can be repeated.")
+@click.option(
+    "--segments",
+    metavar="FILE",
+    help="Use the time ranges in this table as the rows. The table's own columns are kept.",
+)
+@click.option("--where", metavar="SQL", help="Keep only the rows that meet this SQLite condition.")
+@click.option(
+    "--text",
+    metavar="TEXT",
+    multiple=True,
+    help="Add a column with the cosine similarity to this text. Can be repeated.",
+)
 @click.option(
     "-o",
     "--output",
@@ -41,30 +50,38 @@ MAX_TEXT_LENGTH = 30
     help="Write the rows to a file or URL: .csv, .json, .parquet, .edl or .otio.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
-@click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several fit.")
 @click.option(
-    "--duplicates", metavar="FILE", help="A table of pairs from `duplicates`.  [default: the one in FOLDER/duplicates]"
+    "--feature",
+    metavar="NAME",
+    help="The feature or model to use for time steps, predictions and --text, if FOLDER has several.",
+)
+@click.option(
+    "--duplicates",
+    metavar="FILE",
+    help="A table of pairs from `duplicates`.  [default: the table in FOLDER/duplicates]",
 )
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
-@click.option("--source-fps", type=float, metavar="FPS", help="Frame rate, if --segments has frame numbers.")
+@click.option(
+    "--source-fps", type=float, metavar="FPS", help="Frame rate for converting frame numbers in --segments to seconds."
+)
 @click.option("--video-root", metavar="DIR", help="Folder or URL that the paths in --segments are relative to.")
 def table(as_json: bool, **options: Any) -> None:
     """Build a table from the features in FOLDER, with one row per video, shot, segment or time step.
 
     \b
-    Without -o, it prints the percentiles of each column, to choose thresholds by:
+    Run without -o to see each column's percentiles, then choose thresholds and save the matching rows:
       video-features extract shots,quality footage/ -o run
       video-features table run --per shot
       video-features table run --per shot --where "seconds > 2 and object_motion > 0.01" -o keep.csv
       video-features cut keep.csv -o clips/
 
     \b
-    The columns, besides path, start_seconds and end_seconds:
+    Besides path, start_seconds and end_seconds, the columns depend on the features and options used:
       always          seconds, width, height, fps, source_seconds
       quality         camera_motion, object_motion, sharpness, brightness, contrast, borders, frozen, loudness
       --show-pred     prediction, probability
       speech          transcript
-      your model      each output with one number per time step
+      your model      one column for each output that is a scalar per time step
       duplicates      duplicate_group, is_duplicate
       --text          similarity, similarity_2, …
     """

@@ -21,18 +21,20 @@ log = logging.getLogger(__name__)
 
 @click.command(short_help="Report versions and devices, and check that models run.")
 @click.argument("features", metavar="[FEATURE]...", nargs=-1, shell_complete=completion.complete_feature)
-@completion.model_option("The model to check.  [default: the feature's default, or else its first example]")
+@completion.model_option(
+    "The model to check.  [default: the feature's default model, otherwise its first listed model]"
+)
 @click.option("--weights", metavar="FILE", help="Check your own checkpoint instead of the published one.")
-@click.option("--device", metavar="DEVICE", help="cpu, cuda:0 or mps.  [default: as for `extract`]")
+@click.option("--device", metavar="DEVICE", help="Device to run on: cpu, cuda:N or mps.  [default: a GPU if available]")
 def doctor(features: tuple[str, ...], **options: str | None) -> None:
     """Report versions, devices, decoders, extras and cache locations, to paste into a bug report.
 
-    For each FEATURE, also download its checkpoint, load it, and run it on a short generated clip and, if it has a text
-    encoder, on a text. On a GPU, compare the results with plain PyTorch on the CPU, and report whether GPU decoding,
+    For each FEATURE, also download the model and run it on a short generated clip. A text encoder is tested too, if the
+    model has one. On a GPU, compare the results with plain PyTorch on the CPU, and report whether GPU decoding,
     GPU preprocessing and CUDA graphs were used.
 
-    The exit status is 1 if a model fails or does not run, if the GPU's results differ too much, or if preprocessing,
-    inference or a tokenizer falls back to PyTorch.
+    The exit status is 1 if a model fails or does not run, if the GPU and CPU results differ beyond the tolerance, or if
+    preprocessing, inference or a tokenizer falls back to PyTorch.
 
     \b
     Examples:

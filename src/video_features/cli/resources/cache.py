@@ -28,8 +28,10 @@ CACHE_CONTENTS = {
 def cache(context: click.Context) -> None:
     """Show the location and contents of the cache.
 
-    Converted models and text embeddings are limited to VIDEO_FEATURES_CACHE_LIMIT (default 10GB); the least recently
-    used are evicted first. Downloaded weights are stored elsewhere: see `video-features weights list`.
+    The environment variable VIDEO_FEATURES_CACHE_LIMIT (default 10GB) limits the total size of OpenVINO models and text
+    embeddings. The least recently used entries are evicted first.
+
+    Downloaded weights are stored elsewhere: see `video-features weights list`.
     """
     if context.invoked_subcommand is not None:
         return

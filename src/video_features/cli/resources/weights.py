@@ -33,12 +33,12 @@ log = logging.getLogger(__name__)
 def weights() -> None:
     """List, download or verify pretrained weights.
 
-    For cluster nodes without internet access, fetch the weights into a shared cache from a machine that has it.
+    For cluster nodes without internet access, fetch the weights into a shared cache from a machine that is online.
     """
 
 
 _optional_feature = click.argument("feature", required=False, shell_complete=completion.complete_feature)
-_model_option = completion.model_option("Only the weights of this model.")
+_model_option = completion.model_option("Select only this model's weights.")
 
 
 @weights.command("list")
@@ -46,7 +46,9 @@ _model_option = completion.model_option("Only the weights of this model.")
 @_model_option
 @click.option("--json", "as_json", is_flag=True, help="Print all details as JSON.")
 def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> None:
-    """List the weights of FEATURE or of all features: whether they are available locally, size, license and source.
+    """List the weights of FEATURE or of all features.
+
+    Shows the size, license and source of each checkpoint, and whether it is available locally.
 
     For features that load any model from the Hugging Face Hub, only examples are listed; use --model for others.
     --json adds the local path, full URL, published checksum, paper and training data.
@@ -70,8 +72,10 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
 def weights_fetch(feature: str, model_name: str | None) -> None:
     """Download the weights of FEATURE into the cache, and verify them.
 
-    FEATURE can be a model, as for `extract`. Otherwise, the default model is fetched, or all weights of a feature that
-    has no choice of models. Cached files are downloaded again only if they are damaged.
+    To select a model, use --model, or pass the model's name as FEATURE. Otherwise, the feature's default model is
+    downloaded. If the feature has no choice of models, all of its weights are downloaded.
+
+    Cached files are downloaded again only if they are damaged.
     """
     raise_on_interrupt()
     feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
@@ -96,7 +100,7 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
 def weights_verify(feature: str | None, model_name: str | None) -> None:
     """Verify the local weights of FEATURE or of all features against their published checksums.
 
-    Checks the models that `video-features weights list` shows, or the one selected with --model. Exits with status
+    Checks the models that `video-features weights list` shows, or the model selected with --model. Exits with status
     1 if a file is damaged, or if FEATURE has no local weights.
     """
     if feature is not None:

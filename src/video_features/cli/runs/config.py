@@ -62,7 +62,9 @@ FEATURE_SPECIFIC_KEYS = {
 @click.argument("features", metavar="FEATURE[,FEATURE…]")
 @click.option("-o", "--output", metavar="FILE", help="File to write.  [default: standard output]")
 def config(features: str, output: str | None) -> None:
-    """Write a YAML config template for FEATURE, with every setting, its default and its help text commented out.
+    """Write a YAML config template for FEATURE.
+
+    The template lists every setting with its description and default value. Uncomment a setting to change it.
 
     \b
       video-features config r21d -o run.yaml

@@ -59,7 +59,8 @@ CONVERT_FORMATS = (
 @click.option(
     "--per",
     type=click.Choice(["shot", "sentence", "word"]),
-    help="Export one row or cue per shot, sentence or word. With this option, parquet also writes a segment table.",
+    help="Export one table row or subtitle cue per shot, sentence or word. With this option, --format parquet writes "
+    "a table of time ranges instead of features.",
 )
 @click.option(
     "--overwrite",
@@ -73,10 +74,11 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     \b
     parquet, lance, hdf5 and webdataset store many videos per file:
       video-features convert output --format parquet
-    srt and vtt are subtitles from speech, named after each video:
+    srt and vtt are subtitles from the outputs of `extract speech`, named after each video:
       video-features convert output --format srt -o videos
-    csv and json are tables of shots, sentences and words, for `extract` and `cut`.
+    csv and json are tables of shots, sentences and words, which `extract --from-list` and `cut` can read.
     edl and otio are shot lists for video editors.
+
     Conversions are resumable. Outputs of v-iashin/video_features can be converted too.
     """
     from tqdm import tqdm

@@ -46,12 +46,12 @@ CONTEXT_SETTINGS = {
 SHORT_OPTIONS = {"output_path": ["-o"], "recursive": ["-r"]}
 # The options that `extract --help` lists. This is only text: the real options are built once the feature is known.
 USUAL_OPTIONS = {
-    "--model NAME": "The model, if the feature has several. `video-features models FEATURE` lists them.",
+    "--model NAME": "The model to use, if the feature has several. `video-features models FEATURE` lists them.",
     "--fps FPS": "Frames sampled per second.  [default: for most features, every frame]",
     "-o, --output DIR": "Output folder or URL.  [default: output]",
-    "--format FORMAT": "numpy, pt or pickle for files per video, or a dataset such as parquet.  [default: numpy]",
+    "--format FORMAT": "Output format: numpy, pt, pickle, or a dataset format such as parquet.  [default: numpy]",
     "--device NAME": "cpu, cuda:N or mps.  [default: all GPUs, or else the CPU]",
-    "-r, --recursive": "Take all videos in a folder and in its subfolders.",
+    "-r, --recursive": "Process all videos in a folder and its subfolders.",
     "--from-list FILE": "Read the inputs from a text file, or from a table with paths and time ranges.",
     "--overwrite": "Replace outputs that were computed with different settings.",
     "--dry-run": "Print each video's duration and feature shapes, without extracting anything.",
@@ -121,14 +121,14 @@ def extract() -> None:
     Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
 
     PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
-    several comma-separated features, each video is decoded only once; --FEATURE.SETTING applies a setting to one of
-    them. Runs are resumable: finished videos are skipped.
+    several comma-separated features, each video is decoded only once; --FEATURE.SETTING applies a setting to a single
+    feature. Runs are resumable: finished videos are skipped.
 
     --config FILE reads settings from a YAML file, and also FEATURE and PATH if they are omitted. --recipe NAME applies
     a benchmark's extraction settings and file layout; see `video-features recipes`.
 
-    Options follow FEATURE. `video-features extract FEATURE -h` lists the common options of a feature with its
-    defaults, and `video-features extract FEATURE --help` lists all of them.
+    Options must come after FEATURE. `video-features extract FEATURE -h` lists a feature's common options and their
+    defaults, and `video-features extract FEATURE --help` lists all options.
     """
 
 
@@ -154,7 +154,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
                 metavar="FILE",
                 shell_complete=completion.complete_file,
                 help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
-                "with columns such as path, start_seconds, end_seconds and id. - reads standard input.",
+                "with columns such as path, start_seconds, end_seconds and id. Use - for standard input.",
             ),
             click.Option(
                 ["--video-root"],

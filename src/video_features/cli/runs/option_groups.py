@@ -45,7 +45,7 @@ GROUPS: dict[str, list[str | Group]] = {
 }
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
 PRECUT_HELP = (
-    "Each listed file is already cut to its row's time range, so read the whole file.  "
+    "Treat each listed file as already cut to its row's time range, and use the whole file.  "
     "[default: detected by comparing the files' durations with their time ranges]"
 )
 

@@ -18,9 +18,10 @@ from ..error_handling import EXIT_FAILED, EXIT_OK
 @click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
 @click.option("--verify", is_flag=True, help="Read all outputs in full. Exit with status 1 if any is damaged.")
 def status(folder: str, as_json: bool, verify: bool) -> None:
-    """Count the videos in FOLDER that are done, in progress, left, failed (with reasons) or conflicting.
+    """Count the videos in FOLDER that are done, in progress, left, failed or conflicting.
 
-    Each output is checked against the settings of the latest run, and against the current weights and video.
+    Failures are listed with their reasons. An output is conflicting if it does not match the latest run's settings, the
+    current weights or the current video file.
     """
     from ...runner.status import format_statuses
     from ...runner.status import status as read_status
