@@ -90,7 +90,7 @@ class Loader:
     """Lets an extractor be pickled without its models, which the receiving process then loads again.
 
     Attributes:
-        restore: Recreates the extractor from its settings, and is pickled in its place.
+        restore: Recreates the extractor from its settings. This function is pickled instead of the extractor.
         load: Loads the models of the recreated extractor.
     """
 
@@ -122,8 +122,8 @@ class Extractor:
     """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
 
     The model stays in memory between calls, and nothing is saved. Threads may share an extractor. It can be pickled
-    for worker processes, which load the model on first use. To save the features of many videos, pass it to the
-    function `extract` in place of a feature name. `embed_text` takes it too.
+    for worker processes, which load the model on first use. To save the features of many videos, pass the extractor to
+    `video_features.extract` in place of a feature name. `embed_text` also accepts an extractor.
 
     Examples:
         ```python
@@ -142,7 +142,7 @@ class Extractor:
     settings: FeatureSettings
     # The outputs. All have the same number of embeddings, with the same timestamps.
     streams: Sequence[Stream] = field(repr=False)
-    # For audio models, the window of audio behind each embedding.
+    # For audio models, the window of audio from which each embedding is computed.
     audio: AudioWindow | None = None
     # For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
     audio_rate: int | None = None
@@ -152,7 +152,7 @@ class Extractor:
     # The settings as the user gave them. `settings` differs: it has the model's defaults filled in, and only the name
     # of a checkpoint folder instead of its path.
     requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
-    # What the setting `fast` changes, or would change.
+    # What the setting `fast` changes, or would change if it were on.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
     # The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
     segmenter: Extractor | None = field(default=None, repr=False)
@@ -162,8 +162,8 @@ class Extractor:
     vf_model_file: str = field(default="", repr=False, compare=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
     vf_tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
-    # Warns about ignored color tags. `load` sets it unless the user gave `colors`. In a run, `RunNotices` warns
-    # instead.
+    # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
+    # warns instead.
     vf_color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
@@ -306,7 +306,7 @@ class Extractor:
         return self
 
     def vf_get_host(self, stream: Stream) -> ModelHost:
-        """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
+        """Return a stream's `ModelHost`, which holds its weights and, after `load_on`, its loaded model."""
         host = get_model_host(stream)
         argument = shell_quote(self.vf_model_file or self.feature)
         host.fetch_command = fetch_command(argument, get_model_name(self.settings))
@@ -314,7 +314,7 @@ class Extractor:
         return host
 
     def __get_load_options(self, stream: Stream) -> LoadOptions:
-        # If the user replaces only some of a feature's checkpoints, `weights_key` applies to the replacements.
+        # If the user replaces only some of a feature's checkpoints, `weights_key` applies only to the user's files.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
         modules = get_shared(self.settings, "modules")
         return LoadOptions(
@@ -438,13 +438,13 @@ class Extractor:
         return iter_pieces(source, create_pipeline, is_live=is_live)
 
     def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
-        """Return the features of an open source, or the error. For `cells`, see `PipelineContext`."""
+        """Return the features of an open source, or the error. `cells` is the video's row of the input table."""
         (result,) = run_extractors(source, [self], cells)
         return result
 
     @property
     def vf_is_deterministic(self) -> bool:
-        """Whether identical videos are known to get identical features, so that a run may copy their outputs."""
+        """Whether a run may copy outputs between identical videos. Only a `VideoModel`'s extractor rules this out."""
         return True
 
     @property
@@ -465,7 +465,7 @@ class Extractor:
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
     ) -> FeaturePipeline:
-        """Return the pipeline that computes `streams`. For an extractor of any kind, call `vf_create_pipeline`."""
+        """Return the pipeline that computes `streams`. To support a `VideoModel` too, call `vf_create_pipeline`."""
         sampler = self.sampler(source)
         if self.vf_color_notice is not None:  # only tracks of video files have a color matrix
             self.vf_color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
@@ -491,7 +491,7 @@ class Extractor:
         `shots` is the video's finished shots or transcript, or a `ShotFollower` if shots are detected during the same
         decoding pass. Without `shots`, the segments come from the user's segment table.
 
-        Raises MediaError if no segment lies in the source's time range. A video without speech may have no sentences.
+        Raises MediaError if no segment lies in the source's time range. A transcript without sentences is no error.
         """
         if source.segment is not None:
             self.__warn_if_beyond_end(source, [source.segment])
@@ -608,7 +608,7 @@ class Extractor:
         *,
         has_own_grid: bool,
     ) -> Sampler:
-        """Return a sampler for one segment. With `has_own_grid`, it is sampled as if it were a separate file."""
+        """Return a sampler for one segment. With `has_own_grid`, the segment is sampled like a separate file."""
         options = self._read_options
         factory = SamplerFactory(
             settings=self.settings,
@@ -623,7 +623,7 @@ class Extractor:
         return factory.create(segment, has_own_grid=has_own_grid)
 
     def check_files(self) -> None:
-        """Raise WeightsError if a user-supplied checkpoint path is not a file."""
+        """Raise WeightsError if a user-supplied checkpoint is not a file. Custom models also accept a folder."""
         for stream in self.all_streams():
             check_weights_path(stream.weights, model=stream.model, allows_folder=stream.vf_model_slot.is_custom)
 

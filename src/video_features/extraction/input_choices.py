@@ -1,4 +1,4 @@
-"""Applies the user's choice of frames, normalization and time steps to any model, or says why it cannot."""
+"""Applies the user's choice of frames, normalization and time steps to any model, and rejects unsupported choices."""
 
 from __future__ import annotations
 
@@ -82,7 +82,10 @@ def _check_interpolation(feature: str, interpolation: str, transforms: Sequence[
 
 
 def _depends_on_filter(transform: ImageTransform) -> bool:
-    """Return whether `interpolation` affects the output. It is tested on noise, as a subclass may ignore it."""
+    """Return whether `interpolation` affects the output.
+
+    This is tested on a random image, because a subclass of `ImageTransform` may ignore the setting.
+    """
     rgb = np.random.default_rng(0).integers(0, 256, NOISE_SHAPE, np.uint8)
     try:
         nearest, bicubic = (with_interpolation(transform, name)(rgb) for name in ("nearest", "bicubic"))
@@ -118,7 +121,7 @@ def _check_no_frame_skipping(feature: str, settings: FeatureSettings) -> None:
 
 
 def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames: bool) -> None:
-    """Refuse the settings that act on frames if the model takes no frames, or gets them already resized."""
+    """Refuse frame settings for an audio model, and `box` and `interpolation` if the decoder resizes the frames."""
     for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
         if is_set(settings, name) and not has_frames:
             _refuse(name, feature, "it takes no frames")

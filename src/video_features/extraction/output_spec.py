@@ -32,7 +32,7 @@ REQUESTED_FPS_TOLERANCE = 1e-3
 
 # The durations of test clips:
 VIDEO_MODEL_SECONDS = 4
-# The clip for speech is short enough for one pass: from 4 s on, Whisper runs again if it seems to have missed speech.
+# For speech. On clips of 4 s or more, Whisper runs a second time if it seems to have missed speech.
 SPLIT_AUDIO_SECONDS = 3
 ENCODER_DELAY_SECONDS = 0.1  # a margin that is added to a window of audio
 
@@ -97,7 +97,10 @@ class OutputSpec(ABC):
 
     @abstractmethod
     def count_crops(self, needed_keys: Sequence[str]) -> dict[str, int]:
-        """Return the number of crops of each output, by key. If the keys are unknown, `needed_keys` are assumed."""
+        """Return the number of crops of each output, by key.
+
+        If the output keys are unknown until the model runs, the model is assumed to return `needed_keys`.
+        """
 
     @abstractmethod
     def find_mismatch(self, stored: Features, open_source: SourceOpener) -> str | None:

@@ -95,7 +95,7 @@ class ModelSlot:
 
 
 class _Inferred(int):
-    """Marks an `is_normalized` that was inferred from `postprocess`, and must be inferred again if that changes."""
+    """Marks a value of `is_normalized` as inferred, so that it is inferred again when `postprocess` changes."""
 
 
 class StreamFields(TypedDict, total=False):
@@ -161,13 +161,13 @@ class Stream:
         crops: Crops per frame. With several, `preprocess` returns (crops, …), each crop is a separate model input,
             and embeddings have the shape (crops, *embedding_shape).
         encodes: Whether the model has an `encode` method, which maps a batch (B, …) to one or more tensors (B, …).
-            It runs once per preprocessed item, and windows then hold its results.
+            `encode` runs once per preprocessed item, and windows then hold the encodings instead of the items.
         window: The sliding window over the items. Each window yields one embedding.
         steps: Yield one embedding per time step of a window. Each window's features then have time as their first
             axis, which `embedding_shape` omits.
-        join: Creates the object that turns the outputs of consecutive windows into time steps, of which there may be
-            none. With `steps`, the default is `OverlapJoiner`.
-        has_texts: Whether `join` gives the span of each time step a text. These become `Features.texts`.
+        join: Creates the object that turns the outputs of consecutive windows into time steps. A video may end up with
+            no time steps. With `steps`, the default is `OverlapJoiner`.
+        has_texts: Whether `join` attaches a text to each time step. The texts become `Features.texts`.
         collate: Combines the items of a window into one model input: an array or a list of arrays.
         pad: Pads the last window, given the remaining items and the window size.
         postprocess: Maps features (B, …) and the shape of a preprocessed item to embeddings (B, *embedding_shape).
@@ -182,7 +182,7 @@ class Stream:
             embeddings (texts, D) in the space of the features before `postprocess`.
 
     Raises:
-        ValueError: `over` pads its tail, which only the last stream of a chain may do.
+        ValueError: The stream `over` pads its last window. A stream that feeds another stream must not pad.
     """
 
     key: str
@@ -229,7 +229,7 @@ class Stream:
 
     @legacy_keywords(RENAMED_FIELDS, removed=LEGACY_DEFAULTS, adapter="contract:change_stream")
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
-        """Return a copy with some fields replaced, which are checked as for a new stream. It shares the loaded model.
+        """Return a copy with some fields replaced. The copy is validated, and shares this stream's loaded model.
 
         Raises:
             TypeError: A name is not a field.
@@ -278,15 +278,15 @@ class Stream:
         return frames
 
     def for_frame_rate(self, fps: Fraction) -> Stream:
-        """Return the stream for a video with this average frame rate. It shares the loaded model."""
+        """Override this to adapt the stream to a video's average frame rate. The result shares the loaded model."""
         return self
 
     def preprocess_frame(self, frame: Frame) -> Array:
-        """Call `preprocess` on a frame. A model that needs few pixels can skip the conversion to RGB at full size."""
+        """Call `preprocess` on a frame. Override this to avoid converting the full-size frame to RGB."""
         return self.preprocess(frame.rgb)
 
     def get_margin(self) -> int:
-        """Return how often the first and the last item are repeated, for models that need context on both sides."""
+        """Return how many times the first and last items are repeated, for models that need context on both sides."""
         return 0
 
     def get_usual_length(self) -> int | None:
@@ -394,7 +394,7 @@ def _infer_normalization(stream: Stream) -> None:
 
 
 def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
-    """Return a stream that describes each stored array: one for each of `vf_parts`, or else the stream itself."""
+    """Return one stream per stored array. A stream with `vf_parts` is split into one stream per part."""
     outputs = []
     for stream in streams:
         parts = [stream.changed(key=key, embedding_shape=shape, vf_parts={}) for key, shape in stream.vf_parts.items()]
@@ -410,10 +410,10 @@ def is_unit_length(stream: Stream, key: str) -> bool:
 
 
 def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
-    """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately.
+    """Split embeddings (…, *embedding_shape) into the stored arrays, by key.
 
-    A stream with several outputs, such as layers, flattens and concatenates them along the last axis. `vf_parts` has
-    their original shapes.
+    A stream with several outputs, as with `modules`, flattens and concatenates them along the last axis. `vf_parts` has
+    their original shapes. If the stream is normalized, each array is normalized separately.
     """
     if not stream.vf_parts:
         return {stream.key: values}
@@ -469,7 +469,7 @@ def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int
 
 
 def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> list[Hint]:
-    """Return the hint that names `extraction_total` for an input that is too short, if the feature supports it."""
+    """For an input that is too short, return a hint to set `extraction_total`, if the feature supports that."""
     if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate
         return []
     total = max(stream.required_items() for stream in streams)

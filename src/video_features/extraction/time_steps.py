@@ -24,7 +24,7 @@ class EmbeddingSpan:
     padding: int = 0  # padded frames in the window
     classes: tuple[ClassScore, ...] = ()  # best first
     text: str = ""  # kept if the stream has `has_texts`
-    language: str = ""  # spoken during the span, as a code such as "fr"
+    language: str = ""  # the spoken language, as a code such as "fr"
     # The scores of all classes, for pooling. They are dropped when the time step is stored.
     scores: ClassScores | None = field(default=None, repr=False, compare=False)
 
@@ -70,7 +70,7 @@ class TimeSteps:
             return tuple(spans)
         assert self.seconds is not None  # an audio model: each step lasts `self.seconds`
         (audio,) = items
-        # For audio, `padding` counts the steps that are all padding.
+        # `audio.padding` counts the steps that are all padding.
         starts = [audio.seconds + step * self.seconds for step in range(count - audio.padding)]
         return tuple(EmbeddingSpan(start, start + self.seconds) for start in starts)
 

@@ -70,7 +70,10 @@ class PreprocessingChunk:
         return encodings.result()[index]
 
     def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
-        """Preprocess the items and empty `items`. The results replace their `reservation` in the memory budget."""
+        """Preprocess the items and empty `items`.
+
+        `reservation` is the items' share of the memory budget. It is released, and memory is reserved for the results.
+        """
         device_transform = None if self._host is None else self._host.device_transform
         try:
             with timed("preprocessing"):
@@ -148,8 +151,8 @@ class PendingWindow:
     """A window whose embedding is yet to be computed."""
 
     items: Sequence[ItemRef]
-    padding: int  # how many of the last items only fill the window
-    # The video's first preprocessed chunk. It tells videos apart, and all later items must have the shape of its items.
+    padding: int  # the number of padding items at the end of the window
+    # The video's first preprocessed chunk. It identifies the video, and fixes the shape of all later items.
     first_chunk: Future[Sequence[Any]]
     # Set for audio that is cut into time steps, because these pieces may differ in length.
     allows_any_shape: bool = False
@@ -170,7 +173,7 @@ class PendingWindow:
         return expected
 
     def to_embedding(self, stream: Stream, value: Array, scores: ClassScores | None) -> TimedEmbedding:
-        """Attach the window's time range, padding and predicted classes to the model's output for it."""
+        """Attach the window's time range, padding and predicted classes to the model's output."""
         spans = [item.span for item in self.items]
         padding = self.padding + sum(span.padding for span in spans)
         steps = () if stream.steps is None else stream.steps.spans(spans, self.padding, len(value))
@@ -193,7 +196,7 @@ class Batch:
         self._size = size
 
     def submit(self) -> None:
-        """Run the batch in the background. It waits only for preprocessing tasks that are already submitted."""
+        """Run the batch in the background. All tasks that the batch waits for are submitted first."""
         if self._stream.encodes:
             positions: dict[PreprocessingChunk, dict[int, None]] = {}  # ordered sets
             for window in self._list_uncanceled():
@@ -351,7 +354,7 @@ def collate_crop(stream: Stream, items: Sequence[Any], crop: int) -> Any:
 
 @contextmanager
 def _hint_numpy_inputs(function: str) -> Iterator[None]:
-    """Explain errors of a plug-in's functions that expect tensors."""
+    """If a plug-in's function fails as if it expected tensors, add to the error that it gets NumPy arrays."""
     try:
         yield
     except (TypeError, AttributeError) as error:

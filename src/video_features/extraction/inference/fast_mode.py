@@ -34,7 +34,7 @@ class FastChoices:
 
     Attributes:
         values: The new value of each setting. `precision` applies only on a device that has bf16.
-        tolerates_bf16: Whether the model keeps its accuracy in bf16, even if the user has chosen the precision.
+        tolerates_bf16: Whether the model keeps its accuracy in bf16. This is independent of the chosen precision.
     """
 
     values: Mapping[str, Any] = field(default_factory=dict)

@@ -160,7 +160,7 @@ class ModelHost:
             self.chunk_size = DEVICE_CHUNK_SIZE
 
     def choose_chunk_size(self, item: object) -> int:
-        """Return how many items of this item's size to preprocess in one task."""
+        """Return how many items to preprocess in one task, if all have the size of `item`."""
         if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
             return self.chunk_size
         transform = self.stream.preprocess

@@ -85,7 +85,7 @@ class ClipPlanner:
         clips of flow      0 1          1 2          3 4
 
     Args:
-        stream: The stream to plan for: `output` itself, or a stream that `output` depends on.
+        stream: The stream to plan for: the final stream `output`, or a stream that feeds it.
     """
 
     def __init__(self, sampler: Sampler, stream: Stream, output: Stream) -> None:

@@ -5,7 +5,8 @@ A function counts as pooling if its result has fewer spatial or temporal axes th
     x.mean((2, 3)), x[:, 0], x.flatten(1)    the map is x
     attention, a weighted sum, GeM           the map is the input of the submodule that does this
 
-This is a guess unless the model's library declares the map: a model may also pool class scores.
+Unless the model's library declares its feature map, the result is a guess, because the pooled tensor may hold class
+scores instead of features.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class _History:
     """Records how the values in a tensor's storage were computed. Views of the same storage share the record.
 
     Attributes:
-        pooled_maps: The feature maps from whose pooling the values derive.
+        pooled_maps: The feature maps that were pooled to compute the values.
         is_just_pooled: Whether the values are the direct result of a pooling.
         is_power: Whether the values are the direct result of one of `POWER_FUNCTIONS`.
         is_declared: Whether the values are the result of timm's `forward_features`.
@@ -101,8 +102,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
         """
         with ExitStack() as stack:
             for path, module in modules.items():
-                # Hook every submodule. For timm models, also wrap `forward_head`, whose argument is the final feature
-                # map.
+                # Hook every submodule. Also wrap timm's `forward_head`, whose argument is the final feature map.
                 stack.enter_context(module.register_forward_hook(partial(self._on_module, path), with_kwargs=True))
                 if hasattr(type(module), "forward_head") and "forward_head" not in vars(module):
                     vars(module)["forward_head"] = partial(self._on_timm_head, module, module.forward_head)
@@ -185,8 +185,7 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
             output = get_first_tensor(result)
             if output is None or not self.is_tracked(output):
                 return
-            # A tensor's history lists the modules that returned it, and the feature maps that were pooled to compute
-            # it.
+            # The history lists the modules that returned the tensor, and the feature maps that were pooled into it.
             history = self._get_history(output)
             history.returned_by[path] = output.shape
             arguments = list_tensors([args, kwargs])
@@ -199,8 +198,8 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
             is_pooling_layer = is_leaf or (only_pools and not latest_map.is_certain)
             was_pooled_inside = latest_map not in self._get_history(argument).pooled_maps
             if was_pooled_inside and is_pooling_layer and self._is_pooling(argument, output):
-                # The module's input replaces the map found inside it. Taps are the places where a hook can capture the
-                # map.
+                # Use the module's input as the feature map, instead of the tensor that was found inside the module.
+                # Taps are the places where a hook can capture the map.
                 taps = (*self._list_sources(argument), Tap("input", path))
                 is_declared = self._get_history(argument).is_declared
                 history.pooled_maps = frozenset([FeatureMap(taps, argument.shape, is_declared, step=latest_map.step)])

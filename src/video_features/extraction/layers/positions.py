@@ -36,7 +36,7 @@ from .token_pooling import FunctionInterceptor, list_tensors
 
 log = logging.getLogger(__name__)
 
-# Special labels. A reduction keeps the lowest label, so these are larger than any position, which then wins.
+# Special labels. They are larger than any position, so that positions win when a reduction keeps the lowest label.
 CLASS_TOKEN = 2**30
 LOST = CLASS_TOKEN + 1  # the result of an operator that is not understood
 NOWHERE = CLASS_TOKEN + 2  # for values without a position, such as padding and register tokens
@@ -63,7 +63,7 @@ class _StorageLabels:
 
     labels: Tensor
     element_size: int
-    age: int  # how many operators had run when it was created
+    age: int  # how many operators had run when the storage was first labeled
 
 
 @dataclass(frozen=True)

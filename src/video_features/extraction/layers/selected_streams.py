@@ -108,8 +108,8 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
 
     def _warn_about_guesses(self, trace: TracedOutputs) -> None:
         guess = trace.guess
-        # The guessed tensor might hold class scores. Built-in models never pool those, so they warn only if it is
-        # ambiguous.
+        # The guessed tensor might hold class scores instead of features. Built-in models never pool class scores, so
+        # they get a warning only if the guess is ambiguous.
         if guess is not None and (guess.is_ambiguous or not self._is_built_in):
             warning = guess.describe(self.stream.model, trace.input_size[0])
             # Deduplicate by place: the warning's text contains shapes, which differ between input sizes.
@@ -135,7 +135,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         return SubmoduleReader(model, self.findings.details, self._selection, predicts=self.stream.labels is not None)
 
     def postprocess(self, features: Array, item_shape: Shape) -> Array:
-        """Replace the family's `postprocess`, which is meant for the final embedding. Only normalization is kept."""
+        """Normalize the features if the family does. Its other postprocessing suits only the final embedding."""
         if self.stream.postprocess is not normalize_embeddings:
             return features
         stream = self.fit_to_items(self.stream, item_shape)

@@ -13,7 +13,7 @@ from ...settings.shared import Group, is_shared, list_settings
 
 @dataclass(frozen=True, kw_only=True)
 class ModelStructure:
-    """What a family declares about its model, where a traced forward pass does not reveal it.
+    """What a family declares about its model, in addition to what tracing a forward pass can find.
 
     Attributes:
         feature_maps: The name of the submodule whose output is pooled if only `pool` is given. Use a dict from array
@@ -51,11 +51,11 @@ class TokenLayout:
         grid: The shape of the patch grid: (h, w), (T, h, w), (n,), or empty for a single vector.
         width: The number of channels.
         fold: Entries on the batch axis per input, such as the frames of a clip that are encoded separately.
-        start: The index of the first patch, if all others follow it in the order of the grid.
+        start: The index of the first patch, if the patches are in the order of the grid.
         order: The index of each patch, if the patches are not in the order of the grid.
         class_tokens: The indices of the tokens that come from a class token parameter. Each frame may have its own.
         other_tokens: The indices of the remaining tokens that are not patches, such as registers and padding.
-        unknown: Whether tracing failed to find the positions or the channels. `grid` then has the tensor's own axes.
+        unknown: What tracing failed to identify, or None. After a failure, `grid` has the tensor's own axes.
     """
 
     grid: Sequence[int]
@@ -87,7 +87,7 @@ class GuessedMap:
         place: Where the tensor is read, such as "the output of layer4".
         shape: The tensor's shape for a batch of one input.
         module: The value of `modules` that selects the same tensor. None if no submodule returns the tensor.
-        other_modules: The submodules whose maps also reach the model's outputs, as a second stream does.
+        other_modules: The submodules whose feature maps also contribute to the outputs, as in a two-stream model.
         candidates: The names of the main submodules, joined by commas.
         is_ambiguous: Whether there are several maps, or the tensor may be an intermediate result of the pooling.
     """

@@ -59,7 +59,9 @@ def _count_leading_axes(selection: OutputSelection) -> int:
 
 
 def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection) -> LayerTokens:
-    """Split a batch's tensor into patches and the class token. The patches get their grid only if `pool` needs it.
+    """Split a batch's tensor into patches and the class token.
+
+    The patches are reshaped to their grid only if `pool` needs the grid.
 
     `layout.fold` is the number of batch entries per input, such as the frames of a clip that are encoded separately.
     """
@@ -84,7 +86,7 @@ def read_tokens(output: Tensor, layout: TokenLayout, selection: OutputSelection)
     return LayerTokens(patches)
 
 
-# Cached, because copying in every forward pass would synchronize with the GPU, and CUDA graphs do not allow it.
+# Cached, because copying in every forward pass would synchronize with the GPU, and is not allowed in a CUDA graph.
 @cache
 def _copy_to_gpu(indices: tuple[int, ...], device: torch.device) -> Tensor:
     return torch.tensor(indices, device=device)

@@ -168,7 +168,7 @@ class ModelTrace:
         return next((tap for tap in found.taps if tap.kind == "function" or self._counts[tap.name] == 1), None)
 
     def _find_named(self, selection: OutputSelection) -> dict[str, str]:
-        """Return the paths of the submodules that the settings or the family name."""
+        """Return {name: path} for the submodules that are selected by the settings or the family."""
         if selection.modules:
             return {name: self._find_module(name) for name in selection.modules}
         if selection.has_layers:

@@ -29,7 +29,7 @@ class ComputeThread:
     def __init__(self) -> None:
         self._executor = ThreadPoolExecutor(1, "compute")
         self._latest: Future[Any] | None = None
-        self._computing_index = 0  # the video of `_latest`
+        self._computing_index = 0  # the index of the video that `_latest` computes
         self._reading_index = 0
         self._on_wait: WaitCallback | None = None
 
@@ -43,7 +43,7 @@ class ComputeThread:
         return self._latest is not None and not self._latest.done()
 
     def submit(self, compute: Callable[[], Result]) -> Future[Result]:
-        """Wait for the previous call, and then start `compute`. At most two videos' inputs are thus in memory."""
+        """Start `compute` once the previous call has ended, so that at most two videos' inputs are in memory."""
         self.wait()
         self._latest = self._executor.submit(compute)
         self._computing_index = self._reading_index

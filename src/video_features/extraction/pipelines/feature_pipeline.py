@@ -123,7 +123,7 @@ class FeaturePipeline(Pipeline):
                     stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
                 )
         self._builder = ResultBuilder(source, segmentation)
-        self._last_end: Fraction | None = None  # of the latest sample, in seconds
+        self._last_end: Fraction | None = None  # the end of the latest sample, in seconds
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
         # Fail before decoding if the range clearly starts after the end. `end` checks again with the decoded end,
@@ -213,12 +213,12 @@ class FeaturePipeline(Pipeline):
             check.finish()  # raises if an embedding was not finite
 
     def catch_up(self) -> Iterator[Features]:
-        """Like `take_finished`, but also compute all time steps whose samples have been pushed."""
+        """Compute and yield all time steps whose samples have been pushed, without waiting for a full batch."""
         return self._take_each(self._processor.catch_up())
 
     def iter_remaining(self) -> Iterator[Features]:
         """Wait for the remaining time steps and yield them. After `take_finished`, call this instead of `finish`."""
-        # Hold back one time step until the end, so that there is a last piece to carry the final warnings.
+        # Hold back one time step until the end, so that the final warnings can be attached to the last result.
         yield from self.take_finished(keep=1)
         yield from self._take_each(self._processor.drain(), keep=1)
         self._store_pooled()
@@ -351,7 +351,7 @@ class FeaturePipeline(Pipeline):
         end = self._limit_to_range(self._last_end)
         if self.sampler.step_grid is not None:
             end = self._declared_end
-        elif self.is_done:  # the frames after the last sampled one were not decoded
+        elif self.is_done:  # the frames after the last sampled frame were not decoded
             end = max(end, self._declared_end)
         for key, pooler in self._poolers.items():
             pooled = pooler.result(self.sampler.segment.start, end)

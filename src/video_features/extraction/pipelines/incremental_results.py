@@ -1,6 +1,6 @@
 """Yields the time steps of a pipeline while its source is still being read.
 
-A live source, such as a generator or a pipe, is read in a thread. While frames are waiting, they fill whole batches.
+A live source, such as a generator or a pipe, is read in a thread. If frames arrive fast enough, batches are full.
 When no frame is waiting, the incomplete batch runs at once, so that results are not delayed by a slow source:
 
     frames arrive    0 1 2 3 4 5 . . . . 6 . . . . 7
@@ -36,8 +36,8 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
     segments = get_shared(settings, "segments")
     if segments in SEGMENTING_FEATURES:
         names.append("segments")
-    # Pooling the whole video needs its end. So does finding a segment's middle, since the source may end in the
-    # segment.
+    # Pooling the whole video needs the video's length. Finding a segment's middle needs the length too, because the
+    # video may end inside the segment.
     if is_set(settings, "per") and (segments is None or needs_middle):
         names.append("per")
     if getattr(settings, "channels", None) == "loudest":
@@ -66,7 +66,7 @@ def iter_pieces(
         stack.callback(pipeline.cancel)
         feeding = iter_feeding(source, [pipeline], read=read_while_needed if is_live else iter)
         for _ in stack.enter_context(closing(feeding)):  # each iteration feeds more of the source to the pipeline
-            # For a file, hold back one time step, so that there is a last piece to carry the final warnings.
+            # For a file, hold back one time step, so that the final warnings can be attached to the last result.
             yield from pipeline.take_finished(keep=0 if is_live else 1)
             if is_live and not reader.has_next(PATIENCE_SECONDS):
                 yield from pipeline.catch_up()  # the source is slow, so run the incomplete batch now

@@ -47,7 +47,7 @@ class DecodingPass:
 class SegmentedGroup(NamedTuple):
     """The extractors that take their segments from the same segmenter."""
 
-    segments: str  # the value of their setting: "shots" or "sentences"
+    segments: str  # the value of the setting `segments`: "shots" or "sentences"
     segmenter: Extractor
     extractors: list[Extractor]
 
@@ -64,8 +64,9 @@ def group_by_pass(extractors: Sequence[Extractor]) -> dict[str, list[Extractor]]
 class PassPlanner:
     """Reads a source for several extractors, in as few passes as possible.
 
-    Call `read_first_pass`. Then, for each of `iter_segmented_groups`, give the result of the group's segmenter to
-    `read_segments`. The caller keeps the pipelines that `create_pipeline` returns, and finishes them.
+    Call `read_first_pass`. Then, for each group from `iter_segmented_groups`, call `read_segments` with the result of
+    the group's segmenter, which is the extractor of shots or speech. The caller keeps the pipelines that
+    `create_pipeline` returns, and finishes them.
 
     Args:
         extractors: The extractors to run, including the segmenters whose results are not known yet.

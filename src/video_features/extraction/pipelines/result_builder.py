@@ -54,7 +54,7 @@ class ResultBuilder:
                 segments.append([float(segment.start), float(end)])
             metadata = replace(metadata, segments=segments)
         if self._segmentation is not None or self._source.segment is not None:
-            # Record which version of the rule has selected the frames of the time ranges.
+            # Releases differ in which frames belong to a time range, so record the version of that rule.
             metadata = replace(metadata, range_rule=RANGE_RULE_VERSION)
         self._source_metadata = metadata
 

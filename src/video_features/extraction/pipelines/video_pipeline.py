@@ -115,8 +115,7 @@ class VideoPipeline(Pipeline):
             if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(input_objects):
                 self._results.append(self._compute_now(compute))
             else:
-                # Close the video first, so that a `compute` that wrongly uses it fails every time, regardless of
-                # timing.
+                # `compute` must not use the video. Close it first, so that such a mistake fails regardless of timing.
                 video.close()
                 self._results.append(self._thread.submit(partial(self._compute_or_return_error, compute)))
         on_progress(end)

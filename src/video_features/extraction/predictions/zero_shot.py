@@ -30,7 +30,7 @@ class Calibration:
 
     Attributes:
         scale: The learned inverse temperature.
-        bias: Only models with a sigmoid loss (SigLIP) have one. The sigmoid of their logit is a probability, while the
+        bias: Only models with a sigmoid loss (SigLIP) have a bias. The sigmoid of their logit is a probability. The
             logits of other models are meaningful only relative to other texts, through a softmax.
         is_cosine: Whether the similarity is the cosine, or else the dot product of unnormalized embeddings.
     """

@@ -1,6 +1,6 @@
 """Runs an `ImageTransform` on the model's device, with results bit-identical to the CPU's.
 
-FFmpeg's color conversion and antialiased resizing use integer arithmetic, which gives the same bytes on every device:
+Both color conversion and antialiased resizing use integer arithmetic, which gives the same bytes on every device:
 
     select the needed region → upload → YUV to RGB → resize one axis, then the other → crop → normalize
 """

@@ -39,7 +39,7 @@ class ImageTransform:
         rounds_levels: Round the output of PyTorch's bilinear to integers, as PIL does.
         crop: The (height, width) of the center crop. Empty keeps the full image.
         rounds_centre_down: Round a crop offset of 1.5 down to 1, instead of to the even 2.
-        fill: The RGB color that pads images smaller than `crop`. If empty, they raise `MediaError`.
+        fill: The RGB color that pads images smaller than `crop`. If it is empty, such images raise `MediaError`.
         is_bgr: Reverse the channels before normalization.
         mean: Per-channel mean, for pixels scaled to 0 … 1.
         std: Per-channel standard deviation.

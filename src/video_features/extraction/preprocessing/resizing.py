@@ -6,10 +6,10 @@ Each output pixel along an axis is a weighted sum of source pixels, its taps:
     resized       15          35          55          taps 0 1, 2 3 and 4 5, each with the weight ½
 
 For antialiasing, both libraries use the same filters in fixed-point arithmetic. PIL's weights have 22 fractional bits,
-and PyTorch's as many as fit in an int16, so their results differ by a pixel value here and there.
+and PyTorch's weights have as many as fit in an int16, so some of their output pixels differ slightly.
 
-PyTorch's filters on floats agree up to the rounding of float32. OpenCV's filters are not reproduced, because their
-results depend on the build: OpenCV itself is called.
+PyTorch's filters on floats are reproduced only up to float32 rounding. OpenCV's results depend on its build, so OpenCV
+itself is called.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 ResizeBackend = Literal["pil", "pytorch", "pytorch-float", "opencv"]
 Floats = npt.NDArray[np.float64]
 
-WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the most that PyTorch's have
-INT16_LIMIT = 2**15  # PyTorch uses as many fractional bits as keep its largest weight below this
-LANCZOS_RADIUS = 3  # in source pixels, unless shrinking widens it; no other filter is as wide
+WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the upper limit for PyTorch's weights
+INT16_LIMIT = 2**15  # PyTorch chooses its fractional bits so that its largest weight stays below this limit
+LANCZOS_RADIUS = 3  # the widest filter's radius in source pixels; downscaling multiplies the radius
 
 # The order of the axes matters, because pixels are rounded after each axis. PIL resizes the width first. Since version
 # 13, it starts with the height if the height shrinks by over `HEIGHT_FIRST_RATIO` times as many pixels as the width.
@@ -218,7 +218,7 @@ def _compute_antialiased_taps(source: int, size: int, interpolation: str) -> Tap
 
 
 def _sample_positions(source: int, size: int, scale: float | None) -> npt.NDArray[np.float32]:
-    """Return the position in the source of each output pixel, rounded as by PyTorch without antialiasing."""
+    """Return each output pixel's position in the source, rounded as in PyTorch without antialiasing."""
     if size == source:
         scale = None  # PyTorch copies an axis whose size does not change, whatever the scale
     step = np.float32(1 / scale) if scale else np.float32(source) / np.float32(size)

@@ -73,7 +73,7 @@ class ModelMeasurer(Generic[Details]):
             return result
 
     def measure_first_real_inputs(self, runner: ModelRunner, inputs: Sequence[Any]) -> ProbeResult[Details]:
-        """Test the loaded model on real inputs. If it may be stateful, rebuild it, so that the test has no effect."""
+        """Test the loaded model on real inputs. A model that may be stateful is then rebuilt, to reset its state."""
         with self._borrow_wrapper(runner) as loaded:
             result = self._compare_passes(loaded.model, inputs, runner.device)[1]
             if not result.is_deterministic:
@@ -153,7 +153,7 @@ class ModelMeasurer(Generic[Details]):
         with log_and_ignore(Exception, log, "%s rejects contrasting inputs", self._stream.model), fork_random_states(0):
             passes = ProbePasses(self._probe.generated_inputs.make_contrasting_inputs(), device)
             together = passes.compute(wrapper, 0, 1)
-            # Compare only the quiet or dark input with its result alone. The other input is there to disturb it.
+            # Check only whether the batch changes the features of the quiet or dark input.
             expected = np.concatenate([passes.compute(wrapper, 0), together[1:]])
             return not self._probe.outputs_agree(result.details, TOLERANCES[result.precision], together, expected)
         return False

@@ -12,7 +12,7 @@ also tested with:
     B first       with the model built again: the same values, unless it has random weights or remembers A
 
 If the model or its transform rejects generated inputs, the probe is deferred: A and B are then the first real inputs.
-For any further input size, only the layout of the outputs is measured. `BatchCheck` compares a real batch.
+For any further input size, only the layout of the outputs is measured. `BatchCheck` later tests a real batch.
 If the settings select submodules, earlier passes locate the submodules: see `layers/tracing.py`.
 """
 
@@ -67,9 +67,10 @@ class ProbeOptions:
 
     Attributes:
         known: Results of earlier probes to reuse, for example from an extractor that is already loaded.
-        ask_worker: Has a worker process probe the user's models, and returns its findings.
+        ask_worker: A function that probes the user's models in a worker process, and returns the findings.
         avoids_gpu: Probe on the CPU, because the GPUs are reserved for the worker processes.
-        only_plans: The models will run on another machine, so this process may be unable to build them.
+        only_plans: Set in a dry run and in Ray's driver. The models may be meant for another machine, so a model that
+            cannot be built here causes only a warning.
     """
 
     known: FindingsByKey = field(default_factory=dict)
@@ -260,12 +261,12 @@ class ModelProbe(ABC, Generic[Details]):
             return self._add_result(item_shape, self._measure_further_size(item_shape, runner=None))
 
     def fit_to_items(self, stream: Stream, item_shape: Shape) -> Stream:
-        """Return the stream with the shapes that it has for preprocessed items of this shape."""
+        """Return a copy of the stream with the output shapes that result from preprocessed items of `item_shape`."""
         embeddings = self.stream.postprocess(np.ones((1, *self.run(item_shape).shape), np.float32), item_shape)
         return stream.changed(embedding_shape=embeddings.shape[1:])
 
     def fit_to_frames(self, stream: Stream, get_frame_size: Callable[[], tuple[int, int]]) -> Stream:
-        """Return the stream with the shapes that it has for a video, without reading more than its frame size."""
+        """Return the stream with the output shapes that result from a video's frame size."""
         if self.has_fixed_size or self.is_deferred:
             return stream
         item = GeneratedInputs(self._extractor, self.stream, get_frame_size()).make_item(0)

@@ -48,7 +48,7 @@ class ProbePasses:
 
 
 class PrecisionRecorder(TorchFunctionMode):
-    """Finds the lowest precision in which a model computes within the block: by its weights, its casts or autocast."""
+    """Finds the lowest precision in which a model computes within the block, from its weights and activations."""
 
     def __init__(self, model: nn.Module) -> None:
         super().__init__()

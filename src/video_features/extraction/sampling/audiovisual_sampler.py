@@ -60,7 +60,7 @@ class AudioPairing(VisualSampler):
         return False
 
     def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
-        """Buffer a chunk of audio or select from a frame, and yield the frames whose audio is complete."""
+        """Add a chunk of audio or a decoded frame, and yield the selected frames whose audio is complete."""
         if isinstance(sample, AudioChunk):
             if self._start is None:
                 self._start = round_half_away(sample.seconds * self.resampler.rate)

@@ -78,7 +78,7 @@ class Sampler:
         return iter(())
 
     def iter_step_items(self) -> Iterator[Sequence[int]]:
-        """For each step of `step_grid`, yield the indices of its items, in ascending order. They may repeat.
+        """For each step of `step_grid`, yield the indices of its items, in ascending order. Indices may repeat.
 
         While the source's end is still unknown, an empty sequence means that the next step is not known yet.
         """

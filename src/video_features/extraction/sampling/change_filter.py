@@ -50,7 +50,7 @@ class ChangeFilter:
     def __init__(self, min_change: float) -> None:
         self.min_change = min_change
         self._kept: tuple[Frame, FrameSummary] | None = None
-        self._end = Fraction(0)  # of the latest frame
+        self._end = Fraction(0)  # the end time of the latest frame
 
     def push(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         for frame in frames:

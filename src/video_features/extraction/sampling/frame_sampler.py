@@ -23,11 +23,12 @@ class FrameSampler(VisualSampler):
     """Selects every frame, or one frame for each tick: an evenly spaced sampling time (see `ConstantRate`).
 
     Only frames inside the segment are selected (see `FrameRange`). A segment that has frames yields at least one frame,
-    and so does a still image. If a tick would select a frame outside the segment, it gets the nearest frame inside:
+    and so does a still image. A tick normally selects the frame in the middle of its sampling interval. If that frame
+    lies outside the segment, the tick gets the nearest frame inside:
 
         frames      A B [C D E F G] H I J
         ticks        ^           ^
-        selected                 G            not I, as in the full video
+        selected                 G            in the full video, this tick selects I
 
     Args:
         keeps_short_video: If the whole video is shorter than half a sampling interval, and so would yield no frame,
@@ -47,8 +48,7 @@ class FrameSampler(VisualSampler):
         self._early_ticks = range(0)  # sampling times (ticks) in the segment that wait for its first frame
         self._has_all_ticks = False  # whether decoding has reached the segment's last tick
         self._keeps_short_video = keeps_short_video and self._is_full_video and self._requested_fps is not None
-        # The frame to yield if the video is too short for any tick: the latest frame, extended back to the video's
-        # start.
+        # Yielded if the video is too short for any tick: the latest frame, extended back to the video's start.
         self._fallback: Frame | None = None
         self._first_frame_seconds: Fraction | None = None  # where the ticks of sampling=first begin
         if self._requested_fps is not None and self.choices.sampling == "first":

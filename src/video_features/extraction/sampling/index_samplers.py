@@ -1,6 +1,6 @@
 """Selects frames by their number instead of their time: every Nth frame, or a list of frames.
 
-A selected frame keeps its presentation time, and lasts until the next selected one.
+A selected frame keeps its presentation time, and lasts until the next selected frame.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ class IndexSampler(VisualSampler):
 
 
 class StrideSampler(IndexSampler):
-    """Selects the frames 0, N, 2N … of a time range. Frame timestamps are scanned only if frames are skipped."""
+    """Selects the frames 0, N, 2N … of a time range. The file is scanned only if the decoder skips frames."""
 
-    _num_inside = 0  # the frames of the time range so far
+    _num_inside = 0  # the number of frames so far that lie in the time range
     _held: Frame | None = None  # the latest selected frame, whose end is not known yet
     _end = Fraction(0)  # the end time of the latest frame in the time range
 
@@ -107,7 +107,7 @@ class StrideSampler(IndexSampler):
 class ListSampler(IndexSampler):
     """Selects the frames that a subclass lists before decoding starts, from the timestamps of all frames."""
 
-    _num_seen = 0  # the frames of the video up to the latest sample
+    _num_seen = 0  # the number of frames in the video up to the latest sample
     _has_unexpected_frames = False
 
     @property

@@ -229,7 +229,7 @@ class KeyframeSelector:
         return self._overdue
 
     def _fill_gap(self) -> Iterator[Frame]:
-        """Select the halfway frame if the gap since the selected one has become too long."""
+        """Select the halfway frame if the gap since the last selected frame has become too long."""
         if self._overdue is not None and self._halfway is not None:
             yield from self._select(self._halfway)
 

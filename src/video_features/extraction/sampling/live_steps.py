@@ -32,7 +32,8 @@ class LiveStepSampler(VisualSampler):
     """Buffers the frames of a live source, and yields each time step's frames once its window is complete.
 
     Args:
-        layout: For a clip model, the layout of its clips. For a frame model, the sampler that it uses without `every`.
+        layout: For a clip model, the layout of its clips. For a frame model, the sampler that the model would use
+            without `every`.
     """
 
     step_grid: StepGrid
@@ -83,7 +84,7 @@ class LiveStepSampler(VisualSampler):
     def _hold(self, frame: Frame) -> None:
         """Keep a frame of a live source for later time steps. Raises MediaError if that exceeds the memory limit.
 
-        For a model that takes single frames, also append the indices of newly sampled frames to `_sampled`.
+        For a model that takes single frames, also append the fractional numbers of newly sampled frames to `_sampled`.
         """
         index = self._timeline.count
         self._timeline.append(frame)

@@ -167,7 +167,7 @@ class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
 
 @dataclass(frozen=True)
 class SilentTrack:
-    """Takes the place of the audio of a video that has none. It is never decoded. Implements `AudioTrack`."""
+    """An `AudioTrack` of silence, for a video without audio. The track is never decoded."""
 
     start_seconds: Fraction
     end_seconds: Fraction
@@ -186,7 +186,7 @@ class _StepAudio(NamedTuple):
 
     first: int
     stop: int
-    # At least one spectrogram frame. Shorter audio is padded with silence.
+    # The number of samples. Audio that is shorter than one spectrogram frame is padded to that length with silence.
     length: int
     window: AudioWindow
 

@@ -98,7 +98,7 @@ class FrameTimeline:
         return int(self._edges[:-1].searchsorted(float(seconds) - EPSILON))
 
     def find_frames(self, segment: Segment) -> range:
-        """Return the frames of a time range (see `FrameRange`), or else the frame displayed at its start."""
+        """Return the frame numbers in a time range. If there are none, return the frame displayed at its start."""
         inside = FrameRange(segment, self.fps).indices(self.count, self.times.start_of)
         if inside or not self.start <= segment.start < self.end:
             return inside

@@ -155,7 +155,10 @@ class VisualSampler(Sampler):
             yield self._last
 
     def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
-        """Return whether a frame is before, inside or after the segment. If it is visible there, keep it in `_last`."""
+        """Return whether a frame is before, inside or after the segment.
+
+        A frame that is on screen during the segment is kept in `_last`, unless the whole video is sampled.
+        """
         position = self.frame_range.position(sample.seconds, end)
         start = self.frame_range.effective_start(sample.seconds, end)
         is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)

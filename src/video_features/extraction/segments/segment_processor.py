@@ -1,4 +1,4 @@
-"""Turns the samples of one continuous time range, a whole source or one segment, into embeddings.
+"""Computes the embeddings of one continuous time range, which is either a whole source or one segment.
 
 Frames are preprocessed in chunks, and then grouped into the windows of each model. For I3D's flow stream:
 
@@ -77,7 +77,7 @@ class SegmentProcessor:
         self._chains: dict[str, Chain] = {
             stream.key: stream.create_chain(sampler) or StreamChain(stream, sampler, inference) for stream in streams
         }
-        # A joiner converts the outputs of consecutive windows to time steps, where the two are not the same.
+        # A joiner converts the outputs of consecutive windows to time steps. By default, each window is one time step.
         self.joiners: dict[str, StepJoiner] = {}
         for stream in streams:
             if sampler.step_grid is not None:
@@ -87,7 +87,7 @@ class SegmentProcessor:
         self._counts = dict.fromkeys(self._chains, 0)  # embeddings so far, by stream
         self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
-        self._items: list[InputItem] = []  # selected, but too few for a chunk
+        self._items: list[InputItem] = []  # the selected items that do not fill a chunk yet
         self._frame_size: tuple[int, int] | None = None
         model_chains = [stream.chain() for stream in streams]  # empty for a stream without a model
         self._first_hosts = [inference.get_host(chain[0]) for chain in model_chains if chain]
@@ -169,7 +169,7 @@ class SegmentProcessor:
             yield from self._join_steps(key, embeddings)
 
     def _join_steps(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
-        """Turn a stream's outputs per window into its time steps, if it has several per window."""
+        """Turn the outputs of a stream's windows into time steps. Without a joiner, each output is one time step."""
         if key in self.joiners:
             embeddings = (step for embedding in embeddings for step in self.joiners[key].push(embedding))
         return self._defer_padded(key, embeddings)
@@ -352,7 +352,7 @@ class StreamChain:
         self._check_memory()
 
     def _repeat(self, count: int, missing: int) -> None:
-        """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
+        """Fill the last window with `missing` more items, by cycling through the last `count` items."""
         tail = list(self._items)[-count:]
         # The repeats keep the last item's timestamps. Only the final repeat records the amount of padding: windows sum
         # the padding of their items, and flow's overlapping frame pairs would count any other repeat twice.

@@ -66,7 +66,7 @@ def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[S
 def warn_if_beyond_end(
     source: MediaSource, track: Track, segments: Sequence[Segment], duration: Fraction | None = None
 ) -> None:
-    """Warn once if segments end after more than twice the duration, and so are probably not in seconds."""
+    """Warn if segments end later than twice the video's duration, which suggests that their unit is not seconds."""
     duration = duration or track.end_seconds
     if not duration:
         return

@@ -37,7 +37,7 @@ BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; an 8-bit frame needs hal
 
 
 class ShotFollower:
-    """Holds back the detector's frames, and pushes each to other pipelines once it is certain which shot it is in.
+    """Holds back the detector's frames, and passes each frame to other pipelines once its shot is known.
 
     If too many frames accumulate, as in a very long dissolve, they are dropped, and `finish` decodes them again.
 
@@ -63,7 +63,7 @@ class ShotFollower:
         return _get_holdable_track(self._detector) if self._detector and self._tracker else None
 
     def add(self, *pipelines: FeaturePipeline) -> None:
-        """Add pipelines that were created with this follower as their shots."""
+        """Add pipelines that were created with this follower as the `shots` argument."""
         assert self._detector is not None and self.track is not None
         self.pipelines += pipelines
         self._detector.on_frame = self._hold
@@ -118,7 +118,7 @@ class ShotFollower:
         return clip_segments(segments, self._bounds)
 
     def _decode_remainder(self, on_progress: Callable[[float], object]) -> None:
-        """Decode the video again, and push the frames that were not pushed before the held ones were dropped."""
+        """Decode the video again, and push the frames that the pipelines have not received yet."""
         assert self.track is not None
         reported_seconds = 0
         for _, sample in self._source.samples([self.track]):

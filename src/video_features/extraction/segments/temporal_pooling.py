@@ -24,7 +24,7 @@ from ..time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 
 class SegmentPooler:
-    """Reduces a segment's embeddings and class scores to their mean, or takes them from the middle step.
+    """Pools a segment's embeddings and class scores, by averaging them or by keeping only the middle time step.
 
     `weigh_by_duration` is for time steps of different lengths. Each step is then weighted by its duration within the
     segment, and the middle step is the step that contains the segment's midpoint.

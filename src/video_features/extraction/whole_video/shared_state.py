@@ -157,7 +157,7 @@ class _AttributeUse:
                 self._add_code(constant, global_values)
 
     def _add_global(self, value: object, caller: CodeType) -> None:
-        """Follow `reset(self)`, `helpers.reset(self)` and `helpers.TRACKER`."""
+        """Scan a global function or module that `caller` uses, as in `helpers.reset(self)` or `helpers.TRACKER`."""
         if isinstance(value, ModuleType):
             namespace = vars(value)
             for name in caller.co_names:
@@ -170,7 +170,7 @@ class _AttributeUse:
 
 
 def list_parts(values: Iterable[object]) -> list[object]:
-    """Return the mutable objects among the values and within them, such as items and attributes, a few levels deep."""
+    """Return the mutable objects among the values, their items and their attributes, searching a few levels deep."""
     found: dict[int, object] = {}
     level = list(values)
     for _ in range(MAX_DEPTH):

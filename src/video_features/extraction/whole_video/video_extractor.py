@@ -87,7 +87,7 @@ class VideoExtractor(Extractor):
     def vf_borrow_models(self, loaded: Extractor) -> None:
         assert isinstance(loaded, VideoExtractor)
         super().vf_borrow_models(loaded)
-        self.functions = loaded.functions  # `load_model` may have set its attributes
+        self.functions = loaded.functions  # `load_model` may have set attributes on this object
         self.model = loaded.model
         self._device = loaded._device
         self._is_borrowed = True
@@ -218,7 +218,7 @@ def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> An
 def _using_torch(device: Device, *, computes: bool) -> Iterator[None]:
     """Limit PyTorch to the worker's cores in this thread, and make the worker's GPU the target of `.cuda()`.
 
-    With `computes`, gradients are disabled. On a CPU, nothing happens unless PyTorch has already been imported.
+    With `computes`, gradients are disabled. Without CUDA, nothing happens unless PyTorch is already imported.
     """
     with ExitStack() as stack:
         if device.type == "cuda" or "torch" in sys.modules:
