@@ -187,7 +187,7 @@ def extract(
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
-        keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
+        keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
             the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
@@ -348,7 +348,7 @@ def load(
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
-        keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
+        keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
             the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
@@ -476,17 +476,20 @@ def plan(
     source_fps: float | str | None = DEFAULT,
     **settings: Any,
 ) -> Iterator[Plan]:
-    """Predict the output shapes of `extract` without running a model, like `--dry-run`.
+    """Predict the output shapes of `extract` without extracting any features, like `--dry-run`.
 
     Shapes are computed from the duration and frame rate in each file's header. They may be wrong for a damaged file, or
-    with `fps` at a variable frame rate. Nothing is decoded, except the first frame if the shape depends on
-    the frame size, as for optical flow. No weights are needed, except for clip's `custom` model.
+    with `fps` at a variable frame rate. Usually, nothing is decoded. The first frame is decoded if the shape depends on
+    the frame size, as for optical flow, and `every` and `steps` may have to read the whole file.
+
+    Weights are needed only for clip's `custom` model, and if a model has to run on test inputs to reveal its output
+    shapes, as with `modules` or your own model.
 
     Args:
         paths: The inputs, as for `extract`.
         features: The features, as for `extract`.
-        **settings: These and the named keywords are as for `extract`. Device and output settings, such as `device` and
-            `output`, are not checked.
+        **settings: These and the named keywords are as for `extract`. The `device` need not be available. With
+            `output`, each plan also says what a run would do about the saved outputs.
 
     Returns:
         A lazy iterator with one plan per video.
@@ -576,10 +579,10 @@ def embed_text(
             an extractor from `load`, which brings its settings and keeps the text encoder in memory between calls.
         texts: One or more non-empty strings.
         pool: With "tokens", the text encoder's last hidden state instead of its embedding.
-        output: A .npy file to also save the embeddings to. Tokens are padded with zeros to the longest text, unless
-            it is a .npz file, which has one array per text.
-        **settings: These and the other named keywords are as for `extract`. Pass the same ones, so that the model
-            and the normalization match.
+        output: A .npy file to also save the embeddings to. With `pool="tokens"`, shorter texts are padded with zeros;
+            give a .npz file instead to save one unpadded array per text.
+        **settings: These and the other named keywords are as for `extract`. Use the same settings as for the videos, so
+            that the model and the normalization match.
 
     Returns:
         A float32 array of shape (number of texts, D). With `pool="tokens"`, a list of one array (tokens, width) per
@@ -609,7 +612,7 @@ def embed_text(
         precision=precision,
     )
     (extractor,) = _create_request([feature], settings).build_extractors()
-    # If the caller passed a loaded extractor, use it. The one built above has then only validated the arguments.
+    # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
         extractor = feature
         if getattr(extractor.settings, "pool", None) == "tokens":

@@ -23,7 +23,8 @@ class VideoFeaturesError(Exception):
     """Base class of this package's errors. Messages are self-contained, and URLs in them have no credentials.
 
     Args:
-        *given: The cause: plain text, or a `Message` if it names a setting. With `hints`, also another error.
+        *given: The cause: plain text, or a `Message` if it names a setting. If `hints` are given, the cause may also be
+            another error.
         hints: The next steps, which `str(error)` includes.
     """
 
@@ -119,7 +120,10 @@ def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:
 
 
 def one_line_message(error: BaseException) -> str:
-    """Return an exception's message as one redacted line of at most 300 characters, or its type if it is empty."""
+    """Return an exception's message as one redacted line, cut after 300 characters.
+
+    If the message is empty, the name of the exception's type is returned.
+    """
     text = redact_urls(" ".join(str(error).split())) or type(error).__name__
     return _shorten(text, MAX_MESSAGE_CHARACTERS)
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-# The name of a log record's attribute. If it is true, workers drop the record, because the parent process logs it too.
+# Workers do not forward a log record on which this attribute is true, because the parent logs the same message.
 LOGGED_BY_PARENT = "is_logged_by_parent"
 
 # {setting: its shorter name as a keyword and option}. Config files and metadata use the long names, which are accepted
@@ -72,7 +72,7 @@ class Hint:
 
     Args:
         template: A literal for `str.format` whose named fields are settings, as in "{tail} covers the last {} s".
-        *values: One for each `{}`. A `Setting` names a setting that is only known at run time.
+        *values: One value for each `{}`. Pass a `Setting` if the setting's name is known only at run time.
         **settings: The values to show, such as `tail="pad"`. A setting without a value is shown by its name alone.
     """
 

@@ -105,8 +105,8 @@ def _list_needed_keys(recipe: Recipe) -> list[str]:
 def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance], run: RunSettings) -> int:
     """Write the files of all finished videos to `root / recipe.name`, and return how many were written.
 
-    Up-to-date files are kept, and obsolete ones are removed. With `run.verify` all files are rewritten from the
-    verified features, because they have no checksums of their own.
+    Up-to-date files are kept. A video's files are removed if its features no longer have the needed crops or shapes.
+    The files have no checksums to verify, so `run.verify` rewrites all of them from the features.
 
     Args:
         provenances: The run's features. Outputs with other settings are ignored.
@@ -120,8 +120,7 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
         return 0
     with hold_claim(root, index_path, run.claim_seconds):  # locks the index against other processes
         written = _read_index(recipe, root)  # another process may have written the same files
-        # A file that holds all videos must include any videos that another process has just finished, so list them
-        # again.
+        # List the outputs again: a file with all videos must include the videos that other processes have finished.
         if any(file.is_shared for file in recipe.files):
             outdated = _list_files(recipe, root, provenances)
         try:
@@ -186,7 +185,7 @@ def _find_outputs(root: Path, provenance: Provenance) -> Iterator[SavedOutput]:
 
 @dataclass(frozen=True)
 class _VideoFile:
-    """One file of a recipe for one video, or its set of files if each crop has its own."""
+    """One of a recipe's files for one video. If each spatial crop is saved separately, this covers all crops."""
 
     file: BenchmarkFile
     folder: Path

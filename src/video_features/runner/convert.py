@@ -68,9 +68,10 @@ def convert(
             be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
             ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
-        overwrite: Replace outputs in `output` that come from other settings or another video, and other subtitles.
+        overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle files with
+            different content.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
-        per: Export one row or cue per "shot", "sentence" or "word". With it, "parquet" is a segment table too.
+        per: Export one row or cue per "shot", "sentence" or "word". With `per`, "parquet" writes a segment table.
 
     Raises:
         SettingsError: The format is unknown, one folder contains the other, or there are no shots or words to export.

@@ -1,4 +1,4 @@
-"""Predicts what an extraction would produce, without running a model: durations, frame rates and output shapes."""
+"""Predicts what an extraction would produce, without extracting: durations, frame rates and output shapes."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Plan:
             features, they are in `reasons` instead.
         change: What has happened to the video since its outputs were saved, as in `Outcome.change`.
         actions: What a run would do about each feature: "extract", "skip", "update the path", "copy" (the outputs of
-            an identical file) or "fail". Of several new files that are identical, a run extracts only the first.
+            an identical file) or "fail". If several new files are identical, a run extracts only the first.
         explanations: The reason for each action.
     """
 
@@ -169,9 +169,9 @@ def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
 
 
 class DryRun:
-    """Plans a run, and compares its videos with the output folder. Nothing is written, and no weights are needed.
+    """Plans a run, and compares its videos with the output folder. No output is written.
 
-    Its plans are keyed by extractor name.
+    Weights are needed only if a model has to run to reveal its output shapes. The plans are keyed by extractor name.
     """
 
     def __init__(self, request: Request) -> None:

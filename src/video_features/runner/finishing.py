@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 def prune_outputs(prepared: PreparedRun) -> int:
-    """Remove the outputs of files that are gone from the input folders, and return the number of these files."""
+    """Remove the outputs of videos that are gone from the input folders, and return the number of these videos."""
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_removals(index, scope)

@@ -41,7 +41,7 @@ class Job:
         root: The output folder or URL, or None if no files are written.
         num_missing: After `outcomes`, the number of videos that have outputs of these features but are gone,
             or None if they were not counted.
-        num_pruned: After `outcomes`, the number of files whose outputs were removed.
+        num_pruned: After `outcomes`, the number of video files whose outputs were removed.
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
@@ -94,8 +94,8 @@ class Job:
         is_writable = write_error is None
         storage = prepared.decider.sink.storage
         claims = None
-        # Claims keep several jobs from extracting the same video. A run that streams its video list needs no claims,
-        # because a single scheduler assigns all videos to the workers.
+        # Claims are locks that keep several jobs from extracting the same video. A run on Ray (`streams_list`) needs no
+        # claims, because a single scheduler assigns all videos to the workers.
         if storage is not None and not run.streams_list:
             claims = storage.open_claims(run.claim_seconds)
         executor = choose_executor(prepared.worker_config, prepared.processor, observer)
@@ -160,9 +160,9 @@ class Job:
 
 @contextmanager
 def _ignoring_model_state(request: Request) -> Iterator[None]:
-    """Ignore changes that users' models make to their global variables while the block runs.
+    """Ignore changes that users' models make to their own state, such as global variables, while the block runs.
 
-    Globals are part of a model's digest, so the next run would otherwise conclude that the model has changed.
+    That state is part of a model's digest, so the next run would otherwise conclude that the model has changed.
     """
     with ExitStack() as stack:
         for feature in map(request.get_feature, request.features):

@@ -46,7 +46,8 @@ class RunSummary:
 class Run(Generator[Outcome, None, None]):
     """The lazy result of `extract` or `convert`. Iterate over its outcomes, or call `run` to do all the work.
 
-    It is consumed once, like a generator, and `close` stops it. Discarding it unstarted emits a RuntimeWarning.
+    It is consumed once, like a generator, and `close` stops it. Discarding a run before it starts emits a
+    RuntimeWarning.
     """
 
     def __init__(

@@ -43,7 +43,8 @@ class LoadedExtractor:
 
         Args:
             run_names: The settings of a run, to suggest for a misspelled keyword.
-            unloaded: The run's features that were given by name. The error suggests applying the keyword to the first.
+            unloaded: The run's features that were given by name. The error suggests limiting the keyword to the first
+                of these features.
         """
         cls: type = type(self.settings)
         known = get_setting_names(cls)

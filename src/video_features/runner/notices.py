@@ -96,7 +96,7 @@ def _warn_about_untracked_files(name: str) -> None:
 
 
 def has_default_colors(request: Request, name: str) -> bool:
-    """Return whether an embedding model uses the default color conversion, which nobody has explicitly chosen."""
+    """Return True for an embedding model, unless the user has set `colors` or chosen a built-in recipe."""
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
     return not is_given and not is_benchmark and request.get_feature(name) not in NON_EMBEDDING_FEATURES

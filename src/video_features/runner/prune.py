@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 
 def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> None:
-    """Raise SettingsError unless the inputs include a local folder, and all of them exist."""
+    """Raise SettingsError if a local input is missing, if no input is a folder, or if a folder is remote."""
     for path in given_paths:
         is_glob = "*" in path or "?" in path
         if not URL_PREFIX.match(path) and not is_glob and not Path(path).exists():

@@ -150,7 +150,7 @@ class Request:
         return any(getattr(cls, "vf_uses_columns", False) for cls in families)  # legacy plug-ins lack the attribute
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
-        """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
+        """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
         from ..extraction.probing.probe import collect_findings, probe_options  # keeps --help fast
         from ..models.loading import build_extractors
 
@@ -223,7 +223,7 @@ def _apply_recipe(
 def _drop_replaced(
     recipe: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str], classes: Sequence[type[Any]]
 ) -> dict[str, Any]:
-    """Drop the recipe's settings for which the user has given an alternative, such as `step_size` for `every`."""
+    """Drop the recipe's settings that the user's settings replace. For example, `every` replaces `step_size`."""
     kept = dict(recipe)
     for given_name, value in given.items():
         given_owner, given_setting = split_setting_name(given_name, prefixes)

@@ -49,8 +49,7 @@ class RunCounter:
         self._latest_change = ""  # the change already counted for the current video
         self._num_steps = 0
         self._video_seconds = 0.0
-        # The seconds already counted for the current video. If its features report different lengths, the longest
-        # counts.
+        # The seconds already counted for the current video: the longest duration that any of its features reports.
         self._latest_seconds = 0.0
 
     def add(self, outcome: Outcome) -> None:
@@ -77,7 +76,7 @@ class RunCounter:
             self._examples.setdefault(category, outcome.location)
 
     def finish(self, missing: int | None = None, pruned: int = 0) -> None:
-        """Mark the run as complete, and correct the total: duplicate inputs were counted in it, but have no outcome."""
+        """Mark the run as complete, and correct the total, which may have included duplicate inputs."""
         self._total = self.statuses.total()
         self._changes["pruned"] = pruned
         if missing is not None:

@@ -48,7 +48,7 @@ class Scheduler:
 
         task -> look up outputs -> claim -> decide -> update or copy -> submit -> log -> release the claim -> yield
                  |                 |
-                 |                 +- held by another process: look again once it is logged or released
+                 |                 +- claimed by another process: retry once the video is done or released
                  +- nothing to write: log and yield
                  +- perhaps a copy of a video in progress: wait for that video
 

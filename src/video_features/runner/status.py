@@ -53,7 +53,7 @@ from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.unchanged_outputs import FinishedOutputCheck
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
-MAX_LISTED_VIDEOS = 10  # of the videos in progress
+MAX_LISTED_VIDEOS = 10  # the report names at most this many of the videos in progress
 DETAIL_INDENT = " " * 10
 
 
@@ -68,8 +68,8 @@ class Status:
         settings: The feature's settings without the weights, and the run settings that determine the output paths.
         began: The most recent start time of a run with these settings.
         videos: The number of videos.
-        done: The number of complete outputs that match these settings and the video as it is now, or as it was before
-            it was moved or deleted.
+        done: The number of complete outputs that match these settings and their video. An output still counts after its
+            video is moved or deleted.
         conflicting: Counts, by reason, of outputs from other settings, weights or videos. A rerun fails on them unless
             `overwrite` is set.
         failed: Counts, by reason, of videos that failed last time or would fail.

@@ -102,7 +102,7 @@ class WorkerConfig:
         return 1 + min(max(sizes), MAX_WAITING_VIDEOS)
 
     def build(self, device: str | None = None) -> list[Extractor]:
-        """Build the extractors, without weights. Models are probed on `device`, by default the run's first device."""
+        """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""
         run = self.run
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
         extractors = build_extractors(
@@ -330,7 +330,7 @@ class VideoProcessor:
         context = PipelineContext(staging, self.batches, video.task.video.columns, self._compute_thread)
         try:
             video.pipelines[name] = extractor.vf_create_pipeline(source, context, shots)
-        except MediaError as error:  # the segment table does not list this video
+        except MediaError as error:  # for example, the segment table does not list this video
             video.fail([extractor], error)
             return None
         return video.pipelines[name]

@@ -154,7 +154,7 @@ class WorkerChannel(_Sender):
         threading.Thread(target=self._read, name="channel", daemon=True).start()
 
     def forward_logs(self) -> None:
-        """Send all that this process logs to the parent."""
+        """Send this process's log messages to the parent."""
         logging.getLogger().handlers = [LogForwarder(self.send)]
         route_hub_logs()
 

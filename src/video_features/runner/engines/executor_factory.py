@@ -17,7 +17,7 @@ from .process_executor import probing_in_worker
 
 
 def get_local_devices(run: RunSettings) -> list[Device]:
-    """Return the local devices of a run. Ray has none: its workers choose their own.
+    """Return the local devices of a run. The list is empty with Ray, whose workers choose their own devices.
 
     Raises:
         SettingsError: A device is not available, or Ray is not installed.

@@ -25,7 +25,9 @@ def get_start_method() -> str:
 
 
 def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> None:
-    """Start the server, which imports in the background. Does nothing if it is running, or on other systems.
+    """Start the server, which imports its modules in the background.
+
+    Does nothing if the server is already running, or if the system is not Linux.
 
     The server must only import libraries: GPU state and threads do not survive a fork.
 
@@ -38,8 +40,8 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     from multiprocessing import forkserver, resource_tracker  # not available on every system
 
     # Preload the runtime that the workers will probably use. If the guess is wrong, they import the other runtime
-    # themselves. The first run after installation needs PyTorch. It is recognized by having neither cached model
-    # metadata (the "facts" folder) nor converted models.
+    # themselves. The first run after installation needs PyTorch. In that run, the cache has neither model metadata (the
+    # "facts" folder) nor converted models.
     is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
     uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
     runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"

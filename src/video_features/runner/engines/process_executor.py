@@ -254,8 +254,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         for process in self._processes:
             if not process.tasks or not process.is_ready:
                 continue
-            # A process with unread messages is not stalled. They may have arrived while this loop killed another
-            # process.
+            # A process with unread messages is not stalled. Messages may arrive while this loop kills another process.
             if wait([process.channel.connection], 0):
                 continue
             if time_limit is not None and now - process.timed_since > time_limit:
@@ -421,7 +420,7 @@ def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
     The run's first `_WorkerProcess` reuses this process, which has already imported its libraries.
 
     Raises:
-        VideoFeaturesError: No model matches the settings.
+        VideoFeaturesError: The extractors cannot be built, for example because of invalid settings or weights.
     """
     prepare_worker_processes(config)
     stop_probe_process()

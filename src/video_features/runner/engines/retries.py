@@ -38,7 +38,7 @@ class Worker:
     Attributes:
         name: The worker's name in log messages.
         site: The worker's device or machine. Workers on the same site tend to fail together.
-        undecided: The indices of the tasks that it has failed, and that are being tried elsewhere.
+        undecided: The indices of the tasks that failed on this worker, and are being tried elsewhere.
         strikes: The number of tasks that failed on this worker and then succeeded on another worker.
         last_failure: The cause of its latest failure.
     """
@@ -116,7 +116,7 @@ class RetryQueue:
         not be on a device or machine where this task has failed.
         """
         failed_on = self._failed_on.get(task.index)
-        if not failed_on:  # the task is retried only because another task killed its worker
+        if not failed_on:  # the task's worker was stopped, but the task itself has not failed
             return (not worker.takes_new_tasks,)
         is_site_tried = any(other.site == worker.site for other in failed_on)
         return worker in failed_on, worker.num_failures > 0, is_site_tried

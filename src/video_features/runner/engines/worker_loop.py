@@ -1,7 +1,7 @@
 """The worker side: the task loop of a thread or a process, and the entry point of a worker process.
 
-The next video is decoded while the last embeddings of the previous ones are computed. A worker and the scheduling
-process exchange these messages, over a `Channel` or a queue:
+The next video is decoded while the last embeddings of earlier videos are computed. A worker and the scheduling process
+exchange these messages, over a `Channel` or a queue:
 
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
@@ -48,11 +48,11 @@ LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video
 
 @dataclass(frozen=True)
 class ProbeModels:
-    """Asks a new worker to load the model metadata into the disk cache.
+    """Asks a new worker to probe the models (run them on test inputs), and to cache their metadata on disk.
 
     Attributes:
         rng_state: The state of PyTorch's generator in a parent that has set a seed. The worker probes with this
-            state, so that random weights get the signature that they have in the parent.
+            state, so that a model with random weights gives the same results as it would in the parent.
     """
 
     config: WorkerConfig
@@ -61,7 +61,7 @@ class ProbeModels:
 
 @dataclass(frozen=True)
 class LoadModels:
-    """Asks a worker to load its models. None stands for the default device, and for all CPU threads."""
+    """Asks a worker to load its models. `device=None` is the default device, and `threads=None` uses all cores."""
 
     config: WorkerConfig
     device: str | None

@@ -46,7 +46,7 @@ class WorkerPool(ABC, Generic[W]):
         self._on_worker_lost = on_worker_lost
         self._retries = RetryQueue()
         self._completed: list[Completed] = []
-        self._deaths: dict[int, int] = {}  # for each task index that is retried: how often it may have killed a worker
+        self._deaths: dict[int, int] = {}  # {index of a retried task: how many workers it may have killed}
         self._log_relay = LogRelay(observer.logged)
 
     @abstractmethod
@@ -119,7 +119,7 @@ class WorkerPool(ABC, Generic[W]):
         return task.index in self._deaths
 
     def _attribute(self, outcomes: list[Outcome], worker: W) -> list[Outcome]:
-        """Name the worker in its outcomes, if it may be on another machine."""
+        """Add the worker's name to the outcomes, if the worker may be on another machine."""
         return [replace(outcome, worker=worker.name) for outcome in outcomes] if self.is_remote else outcomes
 
     def _complete(self, task: Task, outcomes: list[Outcome], *, is_workers_fault: bool) -> None:

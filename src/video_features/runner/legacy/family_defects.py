@@ -1,4 +1,4 @@
-"""The legacy rules for single model families: I3D, PWC-Net and Whisper. See `CORRECTIONS` for the defects."""
+"""Detects legacy defects in specific model families: I3D, PWC-Net and Whisper. See `CORRECTIONS` for the defects."""
 
 from __future__ import annotations
 
@@ -24,10 +24,12 @@ def align_legacy_settings(
     """Return the stored and the current settings, adjusted so that changes between releases cause no conflict."""
     old, new = stored.get_compared_settings(), current.get_compared_settings()
     if current.feature == "i3d" and stored.revision < PYTORCH_I3D_REVISION:
-        # I3D has a `configuration` if the default epsilon was given explicitly. Older releases did not record this.
+        # `configuration` records that the user gave the default epsilon explicitly for a pytorch-i3d checkpoint. Older
+        # releases did not record this.
         new.pop("configuration", None)
     recipe_has_changed = stored.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(current.feature, new)
-    # Accept the recipe's old `tail`. With `overwrite`, keep the difference, so that the old outputs are recomputed.
+    # The ten-crop recipe now pads its last clip. Accept outputs with its old `tail`. With `overwrite`, keep the
+    # difference, so that the old outputs are recomputed.
     if recipe_has_changed and not overwrite:
         old["tail"] = new["tail"]
     return old, new

@@ -59,7 +59,7 @@ def had_padded_crop(extractor: Extractor) -> bool:
 def had_wrong_sizes(extractor: Extractor) -> bool:
     """Whether an older release resized or cropped this model's frames to the wrong size.
 
-    Its `ModelFamily.get_transform` made a non-square crop square, and did not always apply `resize` to the shorter
+    `ModelFamily.get_transform` used to make a non-square crop square, and did not always apply `resize` to the shorter
     side. Families that did not use that method are not affected.
     """
     settings = extractor.settings

@@ -1,4 +1,4 @@
-"""Checks a legacy output by computing its first time steps again, where its metadata cannot show a defect."""
+"""Checks a legacy output by recomputing its first time steps, for defects that the metadata cannot reveal."""
 
 from __future__ import annotations
 

@@ -73,7 +73,7 @@ class PreparedRun:
         processor: Extracts the videos if the run has no worker processes.
         run_log: None if the run writes no files.
         recipe: The recipe whose benchmark files the run writes, if any.
-        first_runs: By extractor name, the models that have never run on this machine's CPU.
+        first_runs: By extractor name, the models that start in PyTorch instead of OpenVINO, as they have never run.
     """
 
     request: Request

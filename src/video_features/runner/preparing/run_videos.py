@@ -50,7 +50,7 @@ class RunVideos:
     def __init__(
         self, request: Request, folders: list[Location], decider: UpdateDecider, run_log: RunLog | None
     ) -> None:
-        """List the run's videos and count this job's share (`shard`). A streamed list is read lazily instead."""
+        """List the run's videos and count this job's share (`shard`). On Ray, the list is streamed instead."""
         self._request = request
         self._run = request.run
         self._decider = decider

@@ -72,7 +72,7 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
 def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
     """Return whether a stored source that has no SHA-256 is the file from which `content` was moved or copied.
 
-    The caller has already compared the name, size, modification time and sampled bytes. If the stored file is gone,
+    The caller has already compared the size, modification time and sampled bytes. If the stored file is gone,
     that comparison is accepted as proof. If the file still exists, both files are hashed in full.
     """
     state = get_file_state(stored.path, stored)
@@ -128,7 +128,7 @@ def describe_settings_conflict(
 ) -> str | None:
     """Return an error message if an output has other settings or weights than a run."""
     old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
-    if source.fps is not None:  # set only for stills: a video file has its own frame rate
+    if source.fps is not None:  # set only for sources without their own frame rate, such as images
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):
         return Message(
@@ -158,7 +158,7 @@ def describe_settings_conflict(
 
 
 def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
-    """Return whether only the model's code differs, with no sign of other results, so `assume_unchanged` applies."""
+    """Return whether `assume_unchanged` applies: only the model's code differs, and its results seem unchanged."""
     if stored.model_label != current.model_label:
         return False
     old, new = _align_settings(stored, current, overwrite=False)
@@ -177,7 +177,8 @@ def _align_settings(
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the stored and the current settings, without the differences that are not conflicts.
 
-    These are checkpoints that an older release did not record, and the digests of equivalent versions of a user's code.
+    The result omits the checkpoints that an older release did not record. It also omits the digests of a user's code if
+    the two versions of the code are equivalent.
     """
     # `unlinked` describes the code that actually ran, and not a version that it was declared equivalent to.
     old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)

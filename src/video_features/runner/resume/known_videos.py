@@ -27,8 +27,8 @@ from ...storage.paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
-# A run that streams its video list remembers at most this many outputs, to bound its memory. Copies of further videos
-# are not recognized, and are extracted again.
+# A run on Ray, which streams its video list, remembers at most this many outputs to bound its memory. Copies of further
+# videos are not recognized, and are extracted again.
 MAX_STREAMED_OUTPUTS = 500_000
 # How many outputs of identical videos are remembered for reuse. Several are kept in case some are damaged.
 MAX_COPIES = 3
@@ -56,7 +56,7 @@ def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool)
 
 
 def count_missing(index: OutputIndex, features: Collection[str]) -> int:
-    """Return how many files with outputs of these features are gone."""
+    """Return how many video files with outputs of these features are gone."""
     missing = (video for video in index.listing.iter_displaced_videos() if video.is_missing)
     return len({video.path for video in missing if any(output.feature in features for output in video.all_outputs)})
 
@@ -141,10 +141,10 @@ class KnownVideos:
         Returns None if the path also has outputs named `a`. With `only_if_changed`, only the outputs of a file that has
         since been replaced count.
         """
-        # Only for a local file whose name is not fixed by an ID or `input_root`, and that has no fallback names yet.
+        # Skip remote files, files whose name is fixed by an ID or `input_root`, and tasks that have fallback names.
         if not task.is_local or task.video.id is not None or task.spare_names or self._run.input_root is not None:
             return None
-        # The files that outputs have recorded at this path, except for videos that have since moved away.
+        # The videos that were extracted from this path, except for videos that have since moved away.
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
         if only_if_changed:
             sources = [source for source in sources if source.verified_state is FileState.REPLACED]
@@ -162,7 +162,7 @@ class KnownVideos:
         # A cheap test first: a moved video has the same digest of sampled bytes as some video with outputs.
         if not self.list_outputs().listing.lookup.find_sample(fingerprint.sample_digest):
             return None
-        for source in self.list_sources_at(task):  # the files that outputs have recorded at the task's path
+        for source in self.list_sources_at(task):  # the videos that were extracted from the task's path
             if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
                 # Only the letter case has changed. On a case-insensitive file system, the old path still exists.
                 return source
@@ -277,7 +277,7 @@ class _SourceTables:
 
 
 def describes_task(entry: CatalogEntry, task: Task) -> bool:
-    """Return whether an output was extracted from a task's file as it is now, and from its time range."""
+    """Return whether an output's recorded path, file size, modification time and time range match the task."""
     identity = task.identity
     if identity is None or identity.modified_ns is None:
         return False

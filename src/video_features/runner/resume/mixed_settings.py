@@ -1,4 +1,4 @@
-"""Warns when a run puts outputs beside outputs that the same model has computed with other settings."""
+"""Warns when a run adds outputs to a folder in which the same model has outputs with other settings."""
 
 from __future__ import annotations
 

@@ -155,7 +155,10 @@ class OutputNames:
         return Counter(path.name for path in paths)
 
     def _list_names_at_path(self, task: Task) -> list[str]:
-        """Return the output names recorded for the task's path. If several files had it, prefer the existing file."""
+        """Return the output names recorded for the task's path.
+
+        If several files have had that path over time, the file that still exists is preferred.
+        """
         current = [source for source in self._known.list_sources_at(task) if not source.is_former]
         if len(current) > 1:
             current.sort(key=lambda source: source.is_gone)
@@ -213,7 +216,7 @@ class OutputNames:
         return names if parent is None else [(parent / name).as_posix() for name in names]
 
     def _find_parent(self, path: str) -> PurePosixPath | None:
-        """Return the folders that the output names of a file start with, or None if it is in no input folder."""
+        """Return the folder prefix for a file's output names, or None if the file is outside the input folders."""
         for folder in self._folders:
             parent = relative_parent(folder, path)
             if parent is not None:

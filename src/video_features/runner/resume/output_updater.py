@@ -73,7 +73,10 @@ class OutputUpdater:
         return outcomes
 
     def _update_source(self, task: Task, name: str, action: Action) -> Action:
-        """Write the video's new path and time into its output's metadata, and return the action with that output."""
+        """Save the video's current path and modification time, and any link between code versions, in the metadata.
+
+        Returns the action with the updated output.
+        """
         assert action.output is not None
         metadata = OutputMetadata.from_json(action.output.features.record)
         source = metadata.source

@@ -96,8 +96,7 @@ def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
         return None
     name = expected.outputs[0].name
     if is_redacted(video.path) and split_member_path(video.path) is not None:
-        # The query string, which may hold credentials, was removed from the logged URL, so the archive cannot be
-        # opened.
+        # The archive cannot be opened: the logged URL lacks its query string, which may have held credentials.
         return Task(video, 0, name, identify(video.path))
     if saved_video is None or not saved_video.sources[0].metadata.is_local:
         return None

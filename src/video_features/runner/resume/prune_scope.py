@@ -33,7 +33,8 @@ from ...storage.paths.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
 
-# An empty folder counts as the mount point of an unmounted disk if it held this many videos, or most of all videos.
+# An empty folder counts as the mount point of an unmounted disk if it held at least this many videos, or more than half
+# of the videos in its input folder.
 MIN_VIDEOS_ON_A_DISK = 20
 PathParts = tuple[str, ...]
 
@@ -206,7 +207,7 @@ def _strip_prefix(parts: PathParts, prefix: PathParts) -> PathParts:
 
 
 def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
-    """Return the bytes of each file and each folder of frames below `root`. Raises OSError if any may be missed."""
+    """Return the size of each file and folder of frames below `root`. Raises OSError if the listing is incomplete."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path, warns=False)
     if walk.errors:
         raise walk.errors[0]
@@ -222,7 +223,7 @@ def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
 
 
 def _measure_members(path: Path) -> dict[str, int]:
-    """Return the bytes of each file and each folder of frames in an archive. Raises OSError if any may be missed."""
+    """Return the size of each file and folder of frames in an archive. Raises OSError if the listing is incomplete."""
     location = str(path)
     if is_plain_table(location):  # a Parquet file without media
         return {}

@@ -15,18 +15,18 @@
 are the values that a model reads from the video's row in an input table.
 
 If a video's output name belongs to another video, the video takes its next candidate name, if there is any. EXTRACT
-becomes COPY if an output under another name has the video's SHA-256 and the run's settings. For a model that may be
-random or stateful, only the video's own output from before a rename is copied. With `prune`, an output is removed if
-its video file is gone and no existing file needs the output.
+becomes COPY if an output under another name has the video's SHA-256 and the run's settings. A `VideoModel` may be
+random on purpose, so only the video's own output from before a rename is copied for it. Nothing is copied with a
+segment table. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
 
-1. Saved values come from the content that their metadata names. See `VideoProcessor.read`.
-2. Unknown is not absent: a denied permission, an I/O error or an empty mount point never means missing or damaged.
-3. Replacing or removing needs proof at that moment, not from a listing at the start of the run.
-4. When in doubt, keep the output and compute again.
-5. An unchanged video costs a `stat` of its files, see `UnchangedOutputs`. Only other videos need a folder listing.
+1. An output's metadata describes the content that was actually decoded. See `VideoProcessor.read`.
+2. A denied permission, an I/O error or an empty mount point never makes a file count as missing or damaged.
+3. Files are checked again just before an output is replaced or removed. A listing from the run's start is not enough.
+4. When in doubt, an output is neither removed nor reused.
+5. An unchanged video costs one `stat` per file (see `UnchangedOutputs`). Only other videos need a folder listing.
 """
 
 from __future__ import annotations
@@ -247,7 +247,7 @@ class UpdateDecider:
                 model_label = self.provenance[extractor.name].model_label
                 if extractor.vf_is_deterministic:
                     names = self.known.list_names(task, model_label)
-                else:  # results vary, so reuse only this video's outputs from before a rename, and not a copy's
+                else:  # the model may be random, so reuse only this video's own outputs from before a rename
                     names = self.known.list_former_names(task, origin, model_label)
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)
@@ -485,7 +485,7 @@ def _describe_column_conflict(
 ) -> str | None:
     """Return an error message if the table cells that the model has read from the video's row have changed.
 
-    `saved.columns` has the cells that a user's model read during extraction, and `cells` has the row as it is now.
+    `saved.columns` has hashes of the cells that a user's model read during extraction. `cells` is the current row.
     """
     changed = []
     if cells is not None:

@@ -1,4 +1,4 @@
-"""Links versions of a user's model: a link declares that they compute the same features, so their outputs are kept.
+"""Links versions of a user's model. Linked versions count as one model, so their outputs are not recomputed.
 
 This carries out `assume_unchanged`. See `outputs.code_versions` for what is saved.
 """

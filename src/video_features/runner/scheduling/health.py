@@ -1,6 +1,6 @@
 """Stops a run whose model or machine is broken, instead of letting it fail every video.
 
-Within a run, `engines/retries.py` moves videos away from a sick worker. This module judges the run as a whole.
+Within a run, `engines/retries.py` moves videos away from a faulty worker. This module judges the run as a whole.
 """
 
 from __future__ import annotations

@@ -103,7 +103,7 @@ class OutcomeLog:
             self.flush()
 
     def _is_logged(self, task: Task, outcome: Outcome) -> bool:
-        """Return True if a previous run or another process has logged the same outcome."""
+        """Return whether an outcome needs no new log entry. A failure from a previous run is logged again."""
         if outcome.status == "done":
             return False
         if outcome.status == "skipped":

@@ -32,12 +32,12 @@ from .ray_worker import BundleDone, RayWorker, WorkerReady
 
 log = logging.getLogger(__name__)
 
-# How often Ray starts or restarts one worker. After that, a new worker is requested, unless no worker has ever started.
+# How many times Ray may start one worker. After that, a new worker is requested, unless no worker has ever started.
 MAX_STARTS = 3
 # A bundle is the list of tasks that a worker gets in one call. It should take about this long.
 BUNDLE_SECONDS = 10.0
 MAX_BUNDLE_SIZE = 64  # tasks
-IDLE_SECONDS = 60.0  # after which an idle worker is stopped
+IDLE_SECONDS = 60.0  # a worker is stopped after it has been idle for this long
 # How often to repeat the warning that no worker fits on the cluster.
 WARN_INTERVAL_SECONDS = 60.0
 SCALE_UP_INTERVAL_SECONDS = 5.0
@@ -47,7 +47,7 @@ MAX_START_SECONDS = 300.0
 
 @dataclass(eq=False)
 class WorkerHandle(Worker):
-    """The driver's view of a worker. Its `site` is Ray's node ID, which is known once it has started."""
+    """The driver's view of a worker. Its `site` is Ray's node ID, which is known once the worker has started."""
 
     actor: Any
     is_ready: bool = False
@@ -286,7 +286,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._await_ready(worker)
 
     def _remove(self, worker: WorkerHandle, reason: str, *, is_permanent: bool = True) -> None:
-        """Drop a worker that cannot start. Raises VideoFeaturesError if the last one fails permanently."""
+        """Drop a worker that cannot start. Raises VideoFeaturesError if the last worker fails permanently."""
         self._discard(worker)
         if is_permanent:
             self._num_given_up += 1

@@ -59,7 +59,7 @@ class RayWorker:
         self._logged: list[LogMessage] = []
 
     def ready(self) -> WorkerReady:
-        """Load the models. Raises VideoFeaturesError if that fails."""
+        """Set up the worker, and load the models unless a child process runs them. Raises VideoFeaturesError."""
         import ray
 
         self._initialize()
@@ -81,8 +81,7 @@ class RayWorker:
             log.debug("Relative paths will not work, because the driver's folder cannot be entered: %s", error)
         self.stop()  # a bundle that Ray reported as lost may still be running
         root = self._config.run.output_path
-        # The driver has created `.video_features`. If it is missing here, this machine does not share the output
-        # folder.
+        # The driver has created `.video_features`. If it is missing, this machine does not share the output folder.
         if isinstance(root, Path) and not (root / ".video_features").is_dir():
             raise OutputError(
                 Message("{output_path}: does not exist on {}", socket.gethostname(), output_path=root),
