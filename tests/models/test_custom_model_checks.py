@@ -3,6 +3,7 @@
 import argparse
 import json
 import random
+import shutil
 import sys
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from test_custom_models import COLOR, CPU, FRAMES, MEANS, PIXELS, assert_close, 
 from torch import nn
 from torchvision.transforms import v2
 
-from support.media.media_files import write_audio
+from support.media.media_files import gray_frames, write_audio, write_video
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 
 project = custom.project
@@ -214,7 +215,7 @@ def test_complex_output_is_refused():
 
 def test_gem_pooling_in_forward_is_reported(caplog):
     embed(Apply(lambda net, batch: mean_color(net(batch).relu() ** 3) ** (1 / 3), nn.Conv2d(3, 4, 3)), pool="mean")
-    assert "plainly pooled" in caplog.text
+    assert "no obvious final feature map" in caplog.text
 
 
 def test_selected_modules_are_normalized():
@@ -454,3 +455,18 @@ def test_outputs_of_a_worker_without_the_programs_seed_count_as_done():
     torch.manual_seed(0)
     family = make_scaled_color("torch.rand(())")
     assert [save(family, isolate=isolate).status for isolate in (True, False)] == ["done", "skipped"]
+
+
+@pytest.mark.parametrize("random_part", ["model", "transform"])
+def test_identical_videos_get_their_own_random_features(random_part):
+    shutil.copy(write_video(Path("a.mp4"), gray_frames(3)), "b.mp4")
+    steps = [v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
+    if random_part == "model":
+        model = Apply(lambda batch: mean_color(batch + torch.rand_like(batch)))
+    else:
+        model = Apply(mean_color)
+        steps.append(v2.Lambda(lambda image: image + torch.rand_like(image)))
+
+    extract(["a.mp4", "b.mp4"], model, transform=v2.Compose(steps), output="out", device="cpu").run()
+    first, second = (load_features("out", video=name).embeddings for name in ("a.mp4", "b.mp4"))
+    assert not np.array_equal(first, second)

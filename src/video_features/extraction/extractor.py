@@ -444,8 +444,9 @@ class Extractor:
 
     @property
     def vf_is_deterministic(self) -> bool:
-        """Whether a run may copy outputs between identical videos. Only a `VideoModel`'s extractor rules this out."""
-        return True
+        """Whether a run may copy outputs between identical videos. A user's model may be random on purpose."""
+        probes = [stream.vf_model_slot.probe for stream in self.streams]
+        return all(probe.is_repeatable for probe in probes if probe is not None)
 
     @property
     def vf_output_spec(self) -> OutputSpec:

@@ -101,7 +101,7 @@ class GuessedMap:
 
     def describe(self, model_name: str, input_shape: Sequence[int]) -> Message:
         """Return a warning that the feature map to pool was guessed, with hints on how to confirm or change it."""
-        reason = "has no single map that is plainly pooled" if self.is_ambiguous else "declares no feature map"
+        reason = "has no obvious final feature map" if self.is_ambiguous else "declares no feature map"
         cause = Message(
             "{} {}, so {pool} takes {}, which has the shape {} for the input {}",
             model_name,

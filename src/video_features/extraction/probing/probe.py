@@ -158,6 +158,13 @@ class ModelProbe(ABC, Generic[Details]):
         return self.findings.test_shape is None
 
     @property
+    def is_repeatable(self) -> bool:
+        """Whether generated inputs have shown that the transform and the model give the same features each time."""
+        if self.is_deferred or self.findings.has_random_transform:
+            return False
+        return self.test_result.is_deterministic
+
+    @property
     def has_declared_shape(self) -> bool:
         """Whether the stream declares the shape of the saved features, so that it can run without any probe."""
         return False

@@ -160,8 +160,6 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
 def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     """Return False if a worker's copy of an `nn.Module` gives other results on the CPU than the user's original.
 
-    A signature records a model's results on test inputs. It has no `samples` if those results are random.
-
     The check is needed only if a worker has run the test inputs on the GPU on behalf of the parent process, because the
     user's original module has then never been run. The parent's call stores the original's CPU results in `identity`,
     and each worker's call compares its own results with them.
@@ -169,7 +167,7 @@ def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     probe = stream.vf_model_slot.probe
     assert probe is not None
     cpu_key = f"cpu {key}"
-    is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and bool(probe.create_signature().samples)
+    is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and probe.is_repeatable
     if not is_repeatable_module or not (probe.has_asked_worker or cpu_key in identity.signatures):
         return True  # the check is impossible or not needed
     with noting_writes(identity.containers):  # keeps the pass's side effects out of the model's digest

@@ -45,8 +45,7 @@ def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if probe is not None:  # the model's output is found by running it on test inputs
         # Recomputing proves something only if the model has accepted the test inputs, and its results are not random.
-        is_repeatable = not probe.is_deferred and bool(probe.create_signature().samples)
-        return is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
+        return probe.is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
     # Older releases took these models' layers from the model library, so only `pool` involved a guess.
     if extractor.feature in ("timm", "clip"):
         return selection.pool is not None and not selection.has_layers

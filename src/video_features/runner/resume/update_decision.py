@@ -15,9 +15,9 @@
 are the values that a model reads from the video's row in an input table.
 
 If a video's output name belongs to another video, the video takes its next candidate name, if there is any. EXTRACT
-becomes COPY if an output under another name has the video's SHA-256 and the run's settings. A `VideoModel` may be
-random on purpose, so only the video's own output from before a rename is copied for it. Nothing is copied with a
-segment table. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
+becomes COPY if an output under another name has the video's SHA-256 and the run's settings. If a user's model may be
+random, only the video's own output from before a rename is copied. With a segment table, no output is ever
+copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
