@@ -17,6 +17,7 @@ from plugins import colour
 from support.media.corpus import retimed
 from support.media.cut_files import H264, cut_one, probe, read_numbers, read_times, write_numbered
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.interlaced import h264
 from support.media.numbered_frames import cut_before, read_index
 from video_features import SegmentRow, convert, cut, extract
 from video_features.media.video.video_track import VideoFileTrack
@@ -185,3 +186,17 @@ def test_image_folders_need_a_rate(tmp_path: Path) -> None:
     assert read_numbers(cut_one(tmp_path / "frames", tmp_path / "clips", 0.5, 1, source_fps=10)) == [5, 6, 7, 8, 9]
     (clip,) = cut([SegmentRow(str(tmp_path / "frames"))], output=tmp_path / "clips")
     assert clip.status == "failed" and "source_fps" in clip.reason
+
+
+def test_raw_stream_is_cut_again_at_another_source_fps(tmp_path: Path) -> None:
+    levels = range(20, 220, 5)
+    (tmp_path / "no_rate.h264").write_bytes(b"".join(h264(levels, whole=range(40), rate=None)))
+    (tmp_path / "25_fps.h264").write_bytes(b"".join(h264(levels, whole=range(40))))
+    rows = [SegmentRow(str(tmp_path / name), 0, 1) for name in ("no_rate.h264", "25_fps.h264")]
+
+    clips = cut(rows, output=tmp_path / "clips", source_fps=10)
+    assert [len(read_times(clip.file)) for clip in clips] == [10, 25]
+
+    clips = cut(rows, output=tmp_path / "clips", source_fps=30, overwrite=True)
+    assert [len(read_times(clip.file)) for clip in clips] == [30, 25]
+    assert clips[1].status == "skipped"

@@ -326,7 +326,10 @@ class CutJob:
     def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
         """Return the settings, and the source's size and mtime. If any of them changes, the clip is outdated."""
         version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
-        settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
+        settings = self._settings
+        source = Task(task.video, 0, "", identity=task.identity).source_metadata(settings.source_fps)
+        if source.fps is None:  # the source has its own frame rate, so `source_fps` does not affect the clip
+            settings = replace(settings, source_fps=None)
         return {**_describe_settings(settings), **version}
 
     def _store(self, task: ClipTask, result: WrittenClip | TooShort | Exception, folder: ClipFolder) -> IndexedClips:
