@@ -50,6 +50,11 @@ def test_speech_has_a_bar_per_sentence() -> None:
     assert [layer.tolist() for layer in lane.layers] == [[[0, 2]], [[3, 4]]]
 
 
+def test_transcript_has_no_curves() -> None:
+    builder = LaneBuilder(make_transcript(["Hi", "there."], [(0, 1), (1, 2)]))
+    assert list(builder.iter_curves_around(0.5, radius=1)) == []
+
+
 def test_windows_of_a_layer_never_overlap() -> None:
     starts = np.arange(5000) / 25
     (_, lane) = LaneBuilder(features(np.ones((5000, 2)), starts, starts + 64 / 25)).build(1000)

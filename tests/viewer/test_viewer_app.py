@@ -395,3 +395,8 @@ def test_static_export_is_self_contained(run: Path, tmp_path: Path) -> None:
     write_features(tmp_path / "out", tmp_path / "broken.mp4", "clip", np.eye(4))
     index = export_viewer(tmp_path / "out", tmp_path / "other")
     assert "The video is not included in this export." in index.with_name("saved.js").read_text()
+
+
+def test_upload_that_is_too_large_is_refused(address: str) -> None:
+    status, body, _ = fetch(address, "api/spans.csv", b"[]".ljust(60_000_000))
+    assert (status, body) == (413, {"error": "the upload is larger than 50 MB"})

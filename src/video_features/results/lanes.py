@@ -187,7 +187,7 @@ class LaneBuilder:
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
-        elif key in self._measurements:
+        elif key == QUALITY and QUALITY in self._measurements:
             measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
             for name, measure in measures.items():
                 if not np.isnan(measure).all():  # loudness is all NaN for a video without audio

@@ -201,18 +201,23 @@ def _route(path: str, handler: Callable[..., object], methods: list[str] | None 
 
     async def endpoint(request: Request) -> Response:
         request.state.body = await _read_body(request) if request.method == "POST" else b""
+        if len(request.state.body) > MAX_REQUEST_BYTES:
+            return _json({"error": f"the upload is larger than {MAX_REQUEST_BYTES // 1_000_000} MB"}, 413)
         return await run_in_threadpool(respond, request)
 
     return Route(path, endpoint, methods=methods)
 
 
 async def _read_body(request: Request) -> bytes:
-    body = b""
+    """Read a request's body. Once it exceeds `MAX_REQUEST_BYTES`, the rest is read and discarded.
+
+    A client that cannot finish its upload would report a broken connection instead of the server's error.
+    """
+    body = bytearray()
     async for chunk in request.stream():
-        body += chunk
-        if len(body) > MAX_REQUEST_BYTES:
-            break
-    return body[:MAX_REQUEST_BYTES]
+        if len(body) <= MAX_REQUEST_BYTES:
+            body += chunk
+    return bytes(body)
 
 
 def _get_seconds(request: Request, name: str = "seconds", default: float | None = None) -> float:
