@@ -217,6 +217,13 @@ def test_all_proxy_counts_for_every_download(server: Server, monkeypatch: pytest
     assert resolve_weights(Weights(url=f"{server.url}/other.pth"), model="other").sha256 == DIGEST
 
 
+def test_error_promises_no_resume_without_a_checksum(server: Server) -> None:
+    server.breaks = [1000] * TRIES
+    with pytest.raises(WeightsError, match="connection lost") as error:
+        resolve_weights(Weights(url=f"{server.url}/any.pth"), model="any")
+    assert "resumes" not in str(error.value)
+
+
 def test_partial_download_without_a_checksum_is_discarded(server: Server) -> None:
     spec = Weights(url=f"{server.url}/any.pth")
     path = resolve_weights(spec, model="any").path

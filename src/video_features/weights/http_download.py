@@ -54,7 +54,7 @@ def download_url(url: str, path: Path, *, check: Callable[[Path], object], resum
         # The partial file may be from a different version, so if the check fails, start over once.
         attempts = 2 if _get_size(part) > 0 else 1
         for attempt in range(1, attempts + 1):
-            _fetch(url, part)
+            _fetch(url, part, will_resume=resume)
             try:
                 check(part)
                 break
@@ -65,7 +65,7 @@ def download_url(url: str, path: Path, *, check: Callable[[Path], object], resum
         atomic_replace(part, path)
 
 
-def _fetch(url: str, part: Path) -> None:
+def _fetch(url: str, part: Path, *, will_resume: bool) -> None:
     """Append to `part` with range requests until it has the length that the server reports."""
     failure = ""
 
@@ -94,8 +94,9 @@ def _fetch(url: str, part: Path) -> None:
     try:
         call_with_retries(fetch_rest, url, PAUSES_SECONDS)
     except RetryableError as error:
-        kept = f"; the partial download is kept in {part}, and the next run resumes it" if _get_size(part) else ""
-        raise OSError(f"{error}{kept}") from error
+        if will_resume and _get_size(part):
+            raise OSError(f"{error}; the partial download is kept in {part}, and the next run resumes it") from error
+        raise OSError(str(error)) from error
 
 
 def _get_size(part: Path) -> int:
