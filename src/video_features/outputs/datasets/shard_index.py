@@ -79,8 +79,9 @@ class ShardEntry:
 
     @property
     def max_bytes(self) -> int:
-        """The size of the values in float32. This is an upper bound, unless a user's model has 64-bit outputs."""
-        return 4 * sum(math.prod(shape) for shape in self.metadata.shapes.values())
+        """An upper bound on the size of the values. Only a user's model can have 64-bit outputs."""
+        value_bytes = 8 if self.metadata.is_from_own_model else 4
+        return value_bytes * sum(math.prod(shape) for shape in self.metadata.shapes.values())
 
     @property
     def parsed_predictions(self) -> dict[str, list[Prediction]] | None:
