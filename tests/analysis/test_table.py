@@ -158,6 +158,9 @@ def test_segments_may_name_a_video_by_its_stem(run: Path) -> None:
     save_quality(run, "two/c.mp4")
     with pytest.raises(SettingsError, match="use one of these paths"):
         table(run, segments=[SegmentRow("c", 0, 1)])
+    save_quality(run, "three/c.mp4")
+    with pytest.raises(SettingsError, match="or 1 other video"):
+        table(run, segments=[SegmentRow("c", 0, 1)])
     with pytest.raises(SettingsError, match="none of the table's videos"):
         table(run, segments=[SegmentRow("z.mp4", 0, 1)])
 

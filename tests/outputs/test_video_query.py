@@ -92,3 +92,10 @@ def test_errors_name_a_call_that_works() -> None:
         load_features("videos/a.mp4")
     with pytest.raises(SettingsError, match="video must be a path or an output name"):
         load_features("out", video=3)
+
+
+def test_match_by_the_end_of_a_path_is_reported_as_a_guess(caplog: pytest.LogCaptureFixture) -> None:
+    save("videos/x/a.mp4")
+    assert len(load_features("out", video="elsewhere/a.mp4")) == 11
+    (warning,) = [message for message in caplog.messages if message.startswith("guessing")]
+    assert f"elsewhere/a.mp4 gets the features of {Path('videos/x/a.mp4').absolute()}" in warning

@@ -157,7 +157,7 @@ class OutputIndex:
         videos = self.match_paths([name])[name]
         if not videos:
             examples = self.listing.list_videos([0] if self.listing.outputs else [])
-            example = f", but videos such as {examples[0].path}" if examples else ""
+            example = f", only of other videos, such as {examples[0].path}" if examples else ""
             raise OutputError(f"{self.name}: has no features of {display_location(name)}{example}")
         first, *others = prefer_entire_videos(videos)
         if others:
@@ -214,7 +214,11 @@ class OutputIndex:
         if partial_matches:
             video, path = map(escape_unprintable, min(partial_matches.items()))
             log.warning(
-                "found %s in another folder, such as %s at %s", pluralize(len(partial_matches), "video"), path, video
+                "guessing for %s without saved features: for example, %s gets the features of %s, whose path ends the "
+                "same way; if these are different videos, extract the first one or leave it out",
+                pluralize(len(partial_matches), "path"),
+                path,
+                video,
             )
         return videos_by_path
 

@@ -165,7 +165,7 @@ def _select_outputs(
     # In a foreign match, only the ends of the paths agree, as for a path from another machine.
     # Such a match is used, with a warning, only if it leads to a single file.
     if match.is_foreign and len({saved_video.file_key for saved_video in match.videos}) == 1:
-        index.match_paths([video])  # warns that the video was found in another folder
+        index.match_paths([video])  # warns that only the end of the path matches
     videos = []
     for saved_video in match.videos:
         if any(output.matches(feature) for output in saved_video.all_outputs):

@@ -31,7 +31,7 @@ from pathlib import PurePath
 from unicodedata import normalize
 from urllib.parse import unquote
 
-from ....errors import SettingsError
+from ....errors import SettingsError, pluralize
 from ....media.identification.fingerprint import Fingerprint, may_be_same_content
 from ....media.timeline.segments import Segment
 from ....media.video_spec import TIME_RANGE_PATTERN
@@ -73,9 +73,12 @@ class Match:
         """Raise SettingsError if the name matched several files. Several time ranges of one file are allowed."""
         files = list({video.file_key: video for video in self.videos}.values())
         if len(files) > 1:
-            first, second = files[:2]
+            first, second, *others = files
             pair = (first.name, second.name) if first.path == second.path else (first.path, second.path)
-            raise SettingsError(f"{display_location(name)} may be {' or '.join(sorted(pair))}; use one of these paths")
+            cause = f"{display_location(name)} may be {' or '.join(sorted(pair))}"
+            if others:
+                raise SettingsError(f"{cause}, or {pluralize(len(others), 'other video')}; use the video's full path")
+            raise SettingsError(f"{cause}; use one of these paths")
 
 
 class VideoNames:
