@@ -166,7 +166,7 @@ class OpenVinoRuntime:
         shapes: list[list[Any]] = [[str(leaf.dtype), *leaf.shape] for leaf in leaves]
         is_unusual = self._has_unusual_length(leaves)
         if is_unusual:  # all lengths other than `usual_length` share one compiled model, whose last axis is dynamic
-            shapes = [[*shape_key[:-1], None] for shape_key in shapes]
+            shapes = [[*shape[:-1], None] for shape in shapes]
         shape_key = json.dumps([method, shapes])
         with self._compile_lock:
             if self._has_failed or shape_key in self._unsupported_shapes:

@@ -246,6 +246,7 @@ def _setting_options(
         flag = to_option(field.name)
         if default:  # a flag that is on by default also needs a `--no-` form
             flag += f"/--no-{flag.removeprefix('--')}"
+            help = f"{help}  [default: on]"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         yield _make_option(field.name, [*short, flag], [], prefix, is_flag=True, default=None, help=help, hidden=hidden)
         return

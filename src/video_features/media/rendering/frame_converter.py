@@ -169,7 +169,7 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
 def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str = "rgb24") -> VideoFrame:
     """Convert a frame to RGB with BT.601, regardless of its color tags.
 
-    This matches OpenCV before version 5, which the reference implementation uses. PyAV's default varies by version.
+    This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
     """
     converted = reformatter.reformat(
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601
