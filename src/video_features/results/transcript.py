@@ -15,7 +15,7 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import Any
 
 from ..errors import SettingsError
@@ -334,8 +334,11 @@ def _score_breaks(pieces: list[str]) -> list[float]:
     text = "".join(pieces)
     word_starts = _find_word_starts(text)  # None unless the text is Thai, Chinese or Japanese
     scores = [0.0]
-    for offset, before, after in zip(accumulate(map(len, pieces)), pieces, pieces[1:], strict=False):
-        is_punctuation = not after.strip(CLOSERS + "".join((".", *SENTENCE_ENDS, *CLAUSE_ENDS)))
+    punctuation = "".join([".", *CLOSERS, *SENTENCE_ENDS, *CLAUSE_ENDS])
+    offset = 0  # the position of the break in `text`
+    for before, after in pairwise(pieces):
+        offset += len(before)
+        is_punctuation = all(character in punctuation for character in after)
         if is_punctuation or _splits_syllable(before, text[offset : offset + 2]):
             scores.append(-INSEPARABLE_PENALTY)
         elif before.rstrip(CLOSERS).endswith(CLAUSE_ENDS):

@@ -56,8 +56,9 @@ class NeighborSearch:
 
         Args:
             owners: The video or shot of each row, (N,).
-            sides: The file or set of each row, (N,). Rows of the same side never match. By default, a row's owner.
-            both_ways: Accept neighbors from any other side. By default, a neighbor's side must have a lower index.
+            sides: A group number for each row, (N,), such as its file. A neighbor must be in another group. By
+                default, the groups are `owners`.
+            both_ways: Accept neighbors from any other group. By default, a neighbor's group must have a lower number.
 
         Returns:
             The owner of each row's nearest neighbor, and their similarity. Both are (N,), and 0 without a neighbor.

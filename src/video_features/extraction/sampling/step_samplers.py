@@ -142,7 +142,10 @@ class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
 
     @cached_property
     def _items(self) -> Indices:
-        """An array (2, items): row 0 has the index of each item's first audio sample, and row 1 its frame number."""
+        """The pairs of an audio chunk and a video frame that the steps need, as an array (2, pairs).
+
+        Row 0 has the index of each chunk's first audio sample, and row 1 has the index of its video frame.
+        """
         frames: dict[int, int] = {}
         for step in range(self.step_grid.count):
             frames.update(zip(self._get_step_samples(step).tolist(), self._get_step_frames(step).tolist(), strict=True))

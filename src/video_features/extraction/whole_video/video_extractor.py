@@ -172,7 +172,10 @@ class VideoExtractor(Extractor):
         )
 
     def can_read_ahead(self, input_parts: list[object]) -> bool:
-        """Return whether the next `read` may overlap with `compute`. `input_parts` are the objects in its inputs."""
+        """Return whether the next `read` may overlap with `compute`.
+
+        `input_parts` are the objects, such as arrays and lists, that make up the result of the last `read`.
+        """
         if self._device.type == "mps":  # `read` may use the device too, and two threads on MPS abort the process
             return False
         if self._shared_state is None:

@@ -255,7 +255,7 @@ def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recu
     selector = Glob(pattern, recursive=recursive)
     if not selector.matches(name) or find_path_rule(name, selector.parts):
         return ScanCoverage(is_selected=False)
-    # Check that each folder on the path is readable, and then that the video exists.
+    # Follow the path from `folder` down to the video, and stop at the first part that is deleted or unreadable.
     for depth in range(len(name.parts) + 1):
         path = folder.joinpath(*name.parts[:depth])
         try:

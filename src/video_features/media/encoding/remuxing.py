@@ -149,7 +149,8 @@ class CopyPlanner:
     def _collect_packets(self, keyframe: int, first: int, stop: int) -> tuple[list[int], int]:
         """Collect packets from a keyframe on, until they include all frames with display indices in [first, stop).
 
-        `keyframe` is a packet index in decoding order. `_rank` maps such an index to the frame's display index.
+        `keyframe` is a packet index in decoding order, and `first` is that keyframe's display index. `_rank` maps each
+        packet index to its display index.
 
         Returns:
             The packets' PTS in decoding order, and the final `stop`, which grows if a B-frame needs a later frame.

@@ -122,7 +122,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         if checks_paths:
             check_inputs_before_download(request.videos, extractors)
         sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
-        config.with_weights(extractors)  # downloads and verifies the checkpoints
+        config.with_weights(extractors)  # called only to download and verify the checkpoints
         # For users' own models, find which versions of their code count as the same model, and pass that to workers.
         link_code_versions(extractors, sink, run)
         tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}

@@ -247,7 +247,7 @@ class UpdateDecider:
                 model_label = self.provenance[extractor.name].model_label
                 if extractor.vf_is_deterministic:
                     names = self.known.list_names(task, model_label)
-                else:  # the model may be random, so reuse only this video's own outputs from before a rename
+                else:  # results may differ between calls: a renamed video keeps its outputs, but a copy is computed
                     names = self.known.list_former_names(task, origin, model_label)
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)

@@ -58,7 +58,8 @@ class DatasetOutput(CatalogedOutput):
 def iter_dataset_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> Iterator[DatasetOutput]:
     """Yield the latest version of each video in a folder's datasets, packed or not.
 
-    `seen_ids` has the `ShardEntry.id` of the unpacked videos that a parent folder has already yielded.
+    Videos that are not packed into a shard yet lie in a subfolder of their dataset, and are yielded with that dataset.
+    `seen_ids` has their `ShardEntry.id`, so that they are not yielded again for the subfolder.
     """
     shards = {name.rpartition(".")[2]: name for name in folder.sorted_files if SHARD_NAME_PATTERN.fullmatch(name)}
     for name in shards.values():  # one shard per suffix is enough to identify each dataset

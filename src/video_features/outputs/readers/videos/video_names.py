@@ -387,11 +387,14 @@ def _has_better_file(video: SavedVideo, name: str) -> bool:
     parts = _split_name(name)
     video_parts = _split_name(video.path)
     index = _find_differing_folder(parts, video_parts)  # the last folder that differs, as a negative index
-    parents = PurePath(video.path).parents
-    if index is None or is_remote(video.path) or len(parents) < -index:
+    if index is None or is_remote(video.path):
         return False
-    base_folder = parents[-index - 1]  # `/data` in the example
-    fingerprint = get_fingerprint(str(base_folder.joinpath(*parts[index:])))
+    ending = parts[index:]  # `day2/a.mp4` in the example
+    parents = PurePath(video.path).parents
+    if len(parents) < len(ending):
+        return False
+    base_folder = parents[len(ending) - 1]  # `/data` in the example
+    fingerprint = get_fingerprint(str(base_folder.joinpath(*ending)))
     return fingerprint is not None and not _may_be_file(video, fingerprint)
 
 
