@@ -9,6 +9,7 @@ from fractions import Fraction
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -20,6 +21,7 @@ from support.media.ffmpeg_cli import ffmpeg
 from support.media.interlaced import h264
 from support.media.numbered_frames import cut_before, read_index
 from video_features import SegmentRow, convert, cut, extract
+from video_features.inputs import tasks
 from video_features.media.video.video_track import VideoFileTrack
 
 pytestmark = pytest.mark.slow
@@ -200,3 +202,16 @@ def test_raw_stream_is_cut_again_at_another_source_fps(tmp_path: Path) -> None:
     clips = cut(rows, output=tmp_path / "clips", source_fps=30, overwrite=True)
     assert [len(read_times(clip.file)) for clip in clips] == [30, 25]
     assert clips[1].status == "skipped"
+
+
+def test_rerun_at_the_assumed_rate_skips_clips_and_opens_the_raw_stream_once(tmp_path: Path) -> None:
+    video = tmp_path / "no_rate.h264"
+    video.write_bytes(b"".join(h264(range(20, 220, 5), whole=range(40), rate=None)))
+    rows = [SegmentRow(str(video), 0, 0.5), SegmentRow(str(video), 0.5, 1)]
+    cut(rows, output=tmp_path / "clips")
+
+    with patch.object(tasks, "open_source", wraps=tasks.open_source) as open_source:
+        clips = cut(rows, output=tmp_path / "clips", source_fps=25)
+    assert [clip.status for clip in clips] == ["skipped", "skipped"]
+    assert open_source.call_count == 1
+    assert [clip.status for clip in cut(rows, output=tmp_path / "clips", source_fps=10)] == ["failed", "failed"]

@@ -24,6 +24,7 @@ from ..inputs.tasks import Task
 from ..media import Identity, identify
 from ..media.containers.container import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
+from ..media.timeline.timestamps import DEFAULT_FPS
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.readers.videos.video_names import list_stems
@@ -168,6 +169,7 @@ class CutJob:
         self.folder = folder
         self.rows = read_rows(table, settings.source_fps, video_root, precut)
         self._settings = settings
+        self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune
         self.removed: list[Path] = []
         self.num_unlisted = 0  # clips in the folder that the table no longer has
@@ -310,6 +312,9 @@ class CutJob:
         current_inputs = self._describe_inputs(task)
         # Settings that were added after the clip was cut count as having their defaults.
         stored_inputs = {**_describe_settings(CutSettings()), **entry.inputs}
+        # A raw stream without a frame rate was read at the default rate, so passing this rate is no change.
+        if stored_inputs["source_fps setting"] is None and self._settings.source_fps == DEFAULT_FPS:
+            del current_inputs["source_fps setting"]
         changes = [name for name, value in current_inputs.items() if stored_inputs.get(name) != value]
         if entry.origin != task.origin:
             changes = ["source or time range"]
@@ -327,8 +332,11 @@ class CutJob:
         """Return the settings, and the source's size and mtime. If any of them changes, the clip is outdated."""
         version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
         settings = self._settings
-        source = Task(task.video, 0, "", identity=task.identity).source_metadata(settings.source_fps)
-        if source.fps is None:  # the source has its own frame rate, so `source_fps` does not affect the clip
+        path = task.video.path
+        if path not in self._uses_source_fps:  # checked once per source, because the check may open the file
+            source = Task(Video(path), 0, "", identity=task.identity).source_metadata(settings.source_fps)
+            self._uses_source_fps[path] = source.fps is not None
+        if not self._uses_source_fps[path]:  # the source has its own frame rate
             settings = replace(settings, source_fps=None)
         return {**_describe_settings(settings), **version}
 
