@@ -184,7 +184,7 @@ def extract(
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
-        fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
@@ -192,20 +192,24 @@ def extract(
             the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
-        window: The duration of video that each embedding sees, such as "2s". By default, the length of a step, or of a
-            clip model's clip.
-        anchor: Whether a window and its step share their start, their center or their end.
+        window: The duration of video that each embedding sees, such as "2s". Requires `every` or `steps`. By default,
+            the step length; for a clip model with `every`, the model's clip length.
+        anchor: With `every` or `steps`, whether the model's input window starts with its time step, is centered on the
+            step, or ends with the step.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
-        tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
+        tail: What to do with the frames or audio after the last full window. The valid choices depend on the feature.
         segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
-        per: Keep the mean embedding of each shot, spoken sentence or video; with "-middle", the middle embedding.
-        pool: How tokens or feature maps are pooled. Each feature supports some choices.
+        per: Keep the mean embedding of each shot, spoken sentence or video. "shot-middle" and "sentence-middle" keep
+            the middle embedding instead.
+        pool: How tokens or feature maps are pooled. The valid choices depend on the feature.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
-        modules: Names of submodules. `Features.values` has the output of each under its name.
-        token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
+        modules: The submodules whose outputs to extract, such as "layer3". Each name becomes a key of
+            `Features.values`.
+        token_grid: With `pool="tokens"`, average-pool the tokens to a square grid with this many cells per side.
         normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
-        colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
+        colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
+            declared in the file.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
         batch_size: Inputs per forward pass.
@@ -213,13 +217,13 @@ def extract(
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
-        recursive: Whether a folder stands for all videos in it and in its subfolders.
+        recursive: Whether to process all videos in each input folder and its subfolders.
         source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
-        assume_unchanged: Whether outputs that differ only in the code or attributes of your own model count as done,
-            in this run and in later runs.
+        assume_unchanged: Whether to treat existing outputs as up to date if only the code or attributes of your own
+            model have changed. Later runs remember this choice.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         progress: Whether to report progress on standard error: a progress bar in a terminal or notebook, otherwise a
             line every 30 seconds.
@@ -340,12 +344,13 @@ def load(
         feature: The feature name, such as "clip", or your own model: a Python file ("my_model.py" or
             "my_model.py:Name"), a plug-in class, or a `torch.nn.Module`, which is copied. A module receives frames
             (B, C, H, W). With `stack_size`, it receives clips (B, C, T, H, W). With `sample_rate`, it receives mono
-            audio (B, samples) of length `window_seconds`. The keyword `name` names its outputs; by default, "module".
+            audio (B, samples) of length `window_seconds`. A module's outputs are named "module", unless you pass the
+            keyword `name`.
         transform: For a module, a torchvision or Pillow transform of one frame, or a function of one window of audio.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
-        fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
@@ -353,20 +358,24 @@ def load(
             the frames from the very first to the very last.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
-        window: The duration of video that each embedding sees, such as "2s". By default, the length of a step, or of a
-            clip model's clip.
-        anchor: Whether a window and its step share their start, their center or their end.
+        window: The duration of video that each embedding sees, such as "2s". Requires `every` or `steps`. By default,
+            the step length; for a clip model with `every`, the model's clip length.
+        anchor: With `every` or `steps`, whether the model's input window starts with its time step, is centered on the
+            step, or ends with the step.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
-        tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
+        tail: What to do with the frames or audio after the last full window. The valid choices depend on the feature.
         segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
-        per: Keep the mean embedding of each shot, spoken sentence or video; with "-middle", the middle embedding.
-        pool: How tokens or feature maps are pooled. Each feature supports some choices.
+        per: Keep the mean embedding of each shot, spoken sentence or video. "shot-middle" and "sentence-middle" keep
+            the middle embedding instead.
+        pool: How tokens or feature maps are pooled. The valid choices depend on the feature.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
-        modules: Names of submodules. `Features.values` has the output of each under its name.
-        token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
+        modules: The submodules whose outputs to extract, such as "layer3". Each name becomes a key of
+            `Features.values`.
+        token_grid: With `pool="tokens"`, average-pool the tokens to a square grid with this many cells per side.
         normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
-        colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
+        colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
+            declared in the file.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
@@ -488,8 +497,9 @@ def plan(
     Args:
         paths: The inputs, as for `extract`.
         features: The features, as for `extract`.
-        **settings: These and the named keywords are as for `extract`. The `device` need not be available. With
-            `output`, each plan also says what a run would do about the saved outputs.
+        **settings: Further settings. See `extract` for these settings and for the keywords not described here. The
+            `device` need not be available. With `output`, each plan also says what a run would do about the saved
+            outputs.
 
     Returns:
         A lazy iterator with one plan per video.
@@ -578,11 +588,11 @@ def embed_text(
         feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP. You can also pass
             an extractor from `load`, which brings its settings and keeps the text encoder in memory between calls.
         texts: One or more non-empty strings.
-        pool: With "tokens", the text encoder's last hidden state instead of its embedding.
+        pool: Pass "tokens" to get the text encoder's last hidden state instead of its embedding.
         output: A .npy file to also save the embeddings to. With `pool="tokens"`, shorter texts are padded with zeros;
             give a .npz file instead to save one unpadded array per text.
-        **settings: These and the other named keywords are as for `extract`. Use the same settings as for the videos, so
-            that the model and the normalization match.
+        **settings: Further settings. See `extract` for these settings and for the keywords not described here. Use the
+            same settings as for the videos, so that the model and the normalization match.
 
     Returns:
         A float32 array of shape (number of texts, D). With `pool="tokens"`, a list of one array (tokens, width) per

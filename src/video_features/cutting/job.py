@@ -87,8 +87,7 @@ def cut(
         copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
         fps: The frame rate of the clips. By default, all frames are kept with their original timing.
         size: The shorter side in pixels, or "WIDTHxHEIGHT", which scales and then crops the center.
-        frames: The number of frames to keep from the start of each row. A shorter row gets no file, and
-            is never padded.
+        frames: The number of frames to keep from the start of each time range. Shorter ranges are skipped, not padded.
         crf: The quality of x264, from 0 (lossless) to 51.
         preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
         audio: Keep the audio.
@@ -103,8 +102,8 @@ def cut(
             Without `prune`, a warning gives the number of such clips.
         source_fps: The frame rate of image folders and of raw streams that declare none, such as MJPEG. It also
             applies to a table that has frame numbers but no `fps` column.
-        video_root: The folder or URL that relative paths start at. A video that was moved is searched
-            for in this folder.
+        video_root: The folder or URL that the table's paths are relative to. A video that was moved is searched for in
+            this folder.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
         progress: Show a progress bar on standard error.

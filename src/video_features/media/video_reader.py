@@ -108,7 +108,7 @@ class VideoReader:
 
     @property
     def path(self) -> str:
-        """The absolute path, or the URL without credentials. A video in memory has a digest instead."""
+        """The absolute path, or the URL without credentials. For a video in memory, a hash of its content."""
         return self._read_file_property("path")
 
     @property
@@ -190,7 +190,7 @@ class VideoReader:
         as from float32 or from the container's millisecond timestamps.
 
         Raises:
-            IndexError: A time lies outside the video or its time range. The end itself is outside.
+            IndexError: A time lies outside the video or its time range. The end time is exclusive.
         """
         times = np.array([float(time) for time in seconds])
         return self._read_with_fallback(partial(self._find_frames_played_at, times))

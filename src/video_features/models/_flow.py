@@ -23,12 +23,12 @@ class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.ST
 
     side_size: int | None = setting(
         None,
-        "Resize frames so that one side has this length.  [default: no resizing]",
+        "Resize frames so that one side, by default the shorter side, has this length.  [default: no resizing]",
         metavar="PIXELS",
         bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
     )
     resize_to_smaller_edge: bool = setting(
-        True, Message("Apply {side_size} to the shorter side. If false, to the longer side.")
+        True, Message("Whether {side_size} sets the length of a frame's shorter side (on) or longer side (off).")
     )
     batch_size: int = setting(
         1,

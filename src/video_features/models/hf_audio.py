@@ -127,8 +127,8 @@ class Settings(AudioSettings):
     )
     layer: int | None = setting(
         None,
-        "The hidden layer to save, starting at 1. With models that output every 20 ms, 0 is the input of the "
-        "first layer.  [default: the last layer]",
+        "The hidden layer to save, starting at 1. For models with one embedding per 20 ms, such as Whisper and WavLM, "
+        "0 selects the input of the first layer.  [default: the last layer]",
         metavar="N",
         bounds=Bounds(0, 1000, "no model has more layers"),
     )
@@ -142,9 +142,9 @@ class Settings(AudioSettings):
     )
     tail: Literal["drop", "pad", "all"] = setting(
         "pad",
-        "Audio left over after the last full window of CLAP, AST and Whisper: drop it, or pad it to a full window like "
-        "the original code. The other models accept any length. With CLAP and AST, all keeps every window that starts "
-        "within the audio, padded with silence, as for FAD.",
+        "How CLAP, AST and Whisper handle the audio after the last full window; the other models accept any length. "
+        "drop: discard that audio. pad: pad it to a full window, as the model's original code does. all (CLAP and AST "
+        "only): keep every window that starts before the audio ends, padded with silence, as for FAD.",
         changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(

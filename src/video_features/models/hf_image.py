@@ -55,7 +55,8 @@ SIGLIP_2 = Paper(
     url="https://arxiv.org/abs/2502.14786",
 )
 CARD = ModelCard(
-    embedding="One frame: its embedding in the joint image-text space for CLIP and SigLIP, else the class token.",
+    embedding="One frame: its embedding in the joint image-text space (CLIP, SigLIP). Other models return the class "
+    "token or the mean of the patch tokens.",
     papers=(DINO_V2, DINO_V3, SIGLIP_2),
     shapes_are_known=False,
     colours={"tagged": "The models were trained on still images"},
@@ -105,8 +106,9 @@ class Settings(PatchSettings):
     )
     pool: PatchPool | None = setting(
         None,
-        "Output: the mean of the patch tokens, the class token (cls), or the full patch grid (tokens).  "
-        "[default: the text-aligned embedding of CLIP or SigLIP, else cls, else mean]",
+        "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
+        "grid (tokens).  [default: the text-aligned embedding of CLIP or SigLIP; other models use cls, or mean if "
+        "they have no class token or their config has no patch size]",
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,

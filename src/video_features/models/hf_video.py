@@ -83,8 +83,8 @@ VIVIT = Paper(
     url="https://arxiv.org/abs/2103.15691",
 )
 CARD = ModelCard(
-    embedding="One clip: the mean of the encoder's tokens or, with `pool`, its class token, each time step, or "
-    "all tokens.",
+    embedding="One clip: the text-aligned embedding if the model has a text encoder, otherwise the mean of the "
+    "tokens. The `pool` setting selects other outputs, such as the class token.",
     papers=(V_JEPA_2, VIDEO_MAE, VIDEO_PRISM, X_CLIP, TIMESFORMER, VIVIT),
     shapes_are_known=False,
     colours={
@@ -163,13 +163,15 @@ class Settings(ResizeSettings, ClipSettings):
     )
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(  # type: ignore[assignment]
         None,
-        "Output: the text-aligned embedding (X-CLIP, VideoPrism LVT), the mean of the tokens, the class token (cls), "
-        "one embedding per time step (step), or all tokens.  [default: embedding if there is one, else mean]",
+        "What to save for each clip: the text-aligned embedding of X-CLIP or VideoPrism LVT (embedding), the mean of "
+        "the tokens (mean), the class token (cls), one embedding per time step within the clip (step), or all tokens "
+        "(tokens).  [default: embedding if the model has a text encoder, otherwise mean]",
     )
     layer: int | None = setting(
         None,
         Message(
-            "The layer to take tokens from, starting at 1; not with {pool}.  [default: the encoder's final output]",
+            "The layer to take tokens from, starting at 1. Cannot be combined with {pool}.  [default: the encoder's "
+            "final output]",
             pool="embedding",
         ),
         metavar="N",

@@ -80,7 +80,9 @@ class TorchvisionVideo(ClipModel):
     @dataclass(frozen=True, kw_only=True)
     class Settings(ResizeSettings, ClipSettings):
         model_name: str = setting(
-            "r3d_18", "Model, such as swin3d_t. `video-features models torchvision_video` lists all.", metavar="NAME"
+            "r3d_18",
+            "Model, such as swin3d_t. `video-features models torchvision_video` lists all models.",
+            metavar="NAME",
         )
 
     @staticmethod

@@ -48,19 +48,20 @@ def align(
     already have the same time steps need no `step_seconds`, `steps` or `like`, and keep their values.
 
     Args:
-        features: The features, or the outcomes of `extract` for one video. Each keeps the name that was given to
-            `extract`, `load` or `load_features`, or else is named after its feature or model; pass `{name: features}`
-            to choose the names. They must have the same `source` or the same `name`.
-        step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
-            time step of any feature.
+        features: The features, or the outcomes of `extract` for one video. All items must have the same `source` or the
+            same `name`. An item's key in the result is the name that was given to `extract`, `load` or `load_features`,
+            or else its feature or model name. Pass `{key: features}` to choose the keys.
+        step_seconds: Use a regular grid with cells of this length. Cells start at multiples of the length, and reach
+            from the earliest to the latest time step of any feature.
         steps: Divide the time that the features cover into this many equal cells. Each cell gets the unweighted mean of
-            the time steps that start in it. If none does, it gets the latest step that overlaps it. Unlike in
+            the time steps that start in it. A cell in which no step starts gets the latest overlapping step. Unlike in
             `extract`, the mean is never normalized again.
-        like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
-            Its embeddings and texts stay as they are.
+        like: The name of one of `features`, such as "clip", whose time steps become the grid. The name that was given
+            to `extract` works too. That feature's embeddings and texts are unchanged.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
             and does not normalize the result. "nearest" takes the step whose center is closest to the cell's, and the
-            earlier step in a tie. With `keyframes` or `min_change`, it takes the step that covers the cell's center.
+            earlier step in a tie. For features extracted with `keyframes` or `min_change`, "nearest" takes the step
+            that covers the cell's center.
         missing: What to do with a cell that a feature does not cover, because it ends earlier or has a gap: raise an
             "error", "drop" the cell from all features, fill it with "nan", or repeat the "nearest" time step.
 

@@ -76,8 +76,8 @@ class Features(Generic[Array]):
         record: The metadata (settings, weights, library versions and source), as in the JSON sidecar file.
         scales: `{key: float32 (N,)}` with `dtype="int8"`, else None. The values are then int8, and `embeddings[k]` is
             `values[key][k] * scales[key][k]`. Outputs that are integers have no scale.
-        texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
-            spoken.
+        texts: One string per step, or None. For `speech`, each string is a word. With `segments="sentences"`, each
+            string is the sentence that is spoken.
         extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
         warnings: One sentence for each problem found in the video, such as data that was repaired or skipped.
             They are not part of the saved features, so `load_features` returns none.
@@ -343,10 +343,10 @@ class Features(Generic[Array]):
         """Return a DataFrame with one row per time step.
 
         The columns are `video` (the `name`), `start_seconds`, `end_seconds` and `embedding`, which holds float32
-        arrays. With predictions, `label` and `probability` give the top class. With several arrays, these three are
-        prefixed with each key, as in `rgb_embedding`. With `texts`, there is also a column `text`. In place of
-        `embedding`, `speech` has each word's `probability`, and `quality` has its `measures`. `to_parquet` writes
-        embeddings with layers, crops or tokens as nested lists.
+        arrays. With predictions, `label` and `probability` give the top class. If the feature has several arrays,
+        `embedding`, `label` and `probability` are prefixed with each array's key, as in `rgb_embedding`. With `texts`,
+        there is also a column `text`. In place of `embedding`, `speech` has each word's `probability`, and `quality`
+        has its `measures`. `to_parquet` writes embeddings with layers, crops or tokens as nested lists.
 
         Raises:
             ImportError: pandas is not installed.
@@ -369,8 +369,8 @@ class Features(Generic[Array]):
     def plot(self) -> Figure:
         """Plot the features over time, and return the Matplotlib figure.
 
-        Similar embeddings get similar colors: their first three principal components are red, green and blue. These
-        are fitted to each video, so the colors of two figures cannot be compared.
+        Similar embeddings get similar colors: their first three principal components are red, green and blue. The
+        components are fitted to each video, so the colors of two figures cannot be compared.
 
         With predictions, each top class gets a heat map row. For optical flow, a curve shows the mean magnitude in
         pixels. `quality` has a curve per measure, and `speech` a bar per sentence.

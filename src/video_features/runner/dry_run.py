@@ -61,16 +61,16 @@ class Plan:
         location: The video's path or URL, with the time range of a segment.
         seconds: The declared duration, or None if there is none or the file cannot be read.
         fps: The average frame rate, or None if no feature uses frames.
-        is_estimate: Whether the numbers are estimates. They are if the file declares no frame count or audio duration,
-            if a variable frame rate is resampled, or if there are shots or segments. With `min_change`, they are upper
-            bounds.
+        is_estimate: Whether the frame counts and shapes are estimates. True if the file declares no frame count or
+            audio duration, if a variable frame rate is resampled, or if there are shots or segments. With `min_change`,
+            the numbers are upper bounds.
         frames: The number of frames that each feature would use.
         sound_seconds: The seconds of audio that each feature would use.
         shapes: The output shapes, as {feature: {key: (N, …)}}.
         files: The files that a recipe adds, as {path: {array name: shape}}.
         reasons: For each feature that would fail, the reason.
-        not_applicable: For each feature whose video or audio track is missing, the reason. If that applies to all
-            features, they are in `reasons` instead.
+        not_applicable: For each feature whose video or audio track is missing, the reason. If every feature lacks its
+            track, the entries are in `reasons` instead.
         change: What has happened to the video since its outputs were saved, as in `Outcome.change`.
         actions: What a run would do about each feature: "extract", "skip", "update the path", "copy" (the outputs of
             an identical file) or "fail". If several new files are identical, a run extracts only the first.

@@ -64,7 +64,7 @@ class Status:
 
     Attributes:
         feature: The feature's name.
-        model: Its `model_name`, or an empty string if the feature has only one model.
+        model: The model name, or an empty string if the feature has only one model.
         settings: The feature's settings without the weights, and the run settings that determine the output paths.
         began: The most recent start time of a run with these settings.
         videos: The number of videos.
@@ -103,7 +103,7 @@ class Status:
         return format_statuses([self])
 
     def as_json(self) -> dict[str, Any]:
-        """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key."""
+        """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key, `otherwise`."""
         began = None if self.began is None else self.began.isoformat()
         failed = Counter({render(reason): count for reason, count in self.failed.items()})
         conflicting = Counter({render(reason): count for reason, count in self.conflicting.items()})

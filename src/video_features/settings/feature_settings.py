@@ -113,8 +113,8 @@ class FeatureSettings:
     )
     batch_size: int | None = setting(
         None,
-        "Inputs per forward pass.  [default: on a GPU, up to 128 frames or seconds of audio, and fewer if frames are "
-        "large or memory runs out; on a CPU, 1 input, or up to 8 frames with bf16]",
+        "Inputs per forward pass.  [default: on a GPU, up to 128 frames or 128 s of audio per batch, and less if "
+        "frames are large or memory runs out; on a CPU, 1 input, or up to 8 frames with bf16]",
         group=Group.SPEED,
         metavar="N",
         changes_values=False,
@@ -165,9 +165,9 @@ class FeatureSettings:
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
         None,
         Message(
-            "Keep one embedding per shot or segment: the mean (shot) or the middle embedding (shot-middle). "
-            "sentence and sentence-middle do the same with {segments}. "
-            "video keeps the mean of each video or listed time range.",
+            "Keep only one embedding per shot, sentence or video. shot: the mean embedding of each shot or segment. "
+            "sentence: the mean of each spoken sentence; implies {segments}. video: the mean of each video or listed "
+            "time range. The choices that end in -middle keep the middle embedding instead of the mean.",
             segments="sentences",
         ),
         group=Group.SEGMENTS,
@@ -197,7 +197,10 @@ class FeatureSettings:
     )
     anchor: Literal["start", "center", "end"] = processing_setting(
         "start",
-        Message("With {every} or {steps}: align each window with its time step at the start, center or end."),
+        Message(
+            "With {every} or {steps}: whether the model's input window starts with its time step, is centered on "
+            "the step, or ends with the step."
+        ),
         group=Group.STEPS,
     )
 
@@ -336,8 +339,8 @@ class AudioSettings(OutputSettings):
     in_16_bits: ClassVar[bool] = False
     audio_stream: str | None = setting(
         None,
-        "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
-        "default stream, then the one with the most channels]",
+        "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
+        "default, or else the stream with the most channels, as in ffmpeg]",
         group=Group.DECODING,
         metavar="INDEX|LANGUAGE",
         changes_model=False,

@@ -95,7 +95,8 @@ class RunSettings:
     )
     shard: str | None = setting(
         None,
-        "Split the inputs into N equal shards and process only shard I (1/N to N/N), independently of other processes.",
+        "Split the inputs into N equal shards and process only shard I, independently of other processes. Shards "
+        "count from 1, so 1/4 is the first of four.",
         metavar="I/N",
     )
     isolate: bool = setting(False, "Decode in a subprocess, so that a decoder crash or hang fails only that video.")
@@ -110,8 +111,8 @@ class RunSettings:
     )
     claim_seconds: float = setting(
         60.0,
-        "Take over a video from another process after this many seconds without a heartbeat. Must be the same for all "
-        "processes that share an output folder.",
+        "If the process that is working on a video sends no heartbeat for this many seconds, another process takes "
+        "the video over. The value must be the same for all processes that share an output folder.",
         metavar="SECONDS",
         bounds=TIMEOUT_BOUNDS,
     )

@@ -110,8 +110,8 @@ class VisualSettings(FeatureSettings):
     )
     video_stream: str | None = setting(
         None,
-        "Video stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
-        "default stream, then the one with the highest resolution]",
+        "Video stream to read: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
+        "default, or else the stream with the highest resolution, as in ffmpeg]",
         group=Group.DECODING,
         metavar="INDEX|LANGUAGE",
         changes_model=False,
@@ -355,8 +355,9 @@ class FrameSettings(VisualSettings, OutputSettings):
     min_gap_seconds: float | None = processing_setting(
         None,
         Message(
-            "With {keyframes}: skip a keyframe that is closer than this to the last selected frame.  [default: 1, or "
-            "as {extraction_fps} implies; at most half of {max_gap_seconds}]"
+            "With {keyframes}: skip a keyframe that is closer than this to the last selected frame. With "
+            "{extraction_fps}, this gap is at least 1/FPS seconds.  [default: 1/FPS if {extraction_fps} is given; "
+            "otherwise 1 or half of {max_gap_seconds}, whichever is smaller]"
         ),
         group=Group.SKIPPING,
         metavar="SECONDS",
@@ -365,8 +366,8 @@ class FrameSettings(VisualSettings, OutputSettings):
     max_gap_seconds: float | None = processing_setting(
         None,
         Message(
-            "With {keyframes}: sample extra frames where keyframes are further apart than this.  [default: 10; at "
-            "least twice {min_gap_seconds}]"
+            "With {keyframes}: sample extra frames where keyframes are further apart than this.  [default: 10 or "
+            "twice {min_gap_seconds}, whichever is larger]"
         ),
         group=Group.SKIPPING,
         metavar="SECONDS",
@@ -376,7 +377,7 @@ class FrameSettings(VisualSettings, OutputSettings):
         None,
         "Skip frames that barely differ from the last embedded frame, and extend that embedding's time range instead. "
         "A frame is embedded if the mean brightness or color of any small region has changed by this fraction of the "
-        "full range, or if any pixel has changed by ten times as much. 0.04 suits most videos.",
+        "full range, or if any pixel has changed by ten times as much. A value of 0.04 suits most videos.",
         group=Group.SKIPPING,
         metavar="FRACTION",
         bounds=Bounds(0, 1, "it is a fraction of the range from black to white; try 0.04"),
@@ -441,8 +442,8 @@ class ClipSettings(VisualSettings, OutputSettings):
     )
     tail: Literal["drop", "pad"] = setting(
         "drop",
-        "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
-        "With pad, the file NAME_padded_frames holds the number of repeated frames per clip.",
+        "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last "
+        "frame. If you choose pad, an extra output array, padded_frames, counts the repeated frames in each clip.",
         group=Group.CLIPS,
         changes_model=False,
     )

@@ -46,7 +46,8 @@ class Evaluation:
     The metrics are computed from the raw predictions, without temporal smoothing.
 
     Attributes:
-        feature: The feature and its model, such as `clip ViT-B/32`, and the array if it has several.
+        feature: The feature and its model, such as `clip ViT-B/32`, followed by the array's key if the feature has
+            several arrays.
         accuracy: The fraction of samples that were classified correctly.
         balanced_accuracy: The mean recall of the classes.
         majority_baseline: The accuracy of always answering with the most frequent class.
@@ -73,7 +74,8 @@ class Classification:
         evaluations: One per feature, by descending balanced accuracy. Empty if nothing could be evaluated.
         folds: The fold in which each video or group was tested. Empty without cross-validation.
         predictions: Time ranges with the columns `label` and `confidence`, the label's mean probability.
-        num_predicted: The number of videos that were predicted. A video that is all background has no row.
+        num_predicted: The number of videos that were predicted. A video that is classified entirely as background has
+            no row in `predictions`.
         warnings: Caveats about the labels and the result, which were also logged.
         num_held_out: The number of held-out videos that were evaluated in place of a cross-validation, or 0.
         group: The column, such as the subject, by which samples were assigned to folds. None if they were assigned by

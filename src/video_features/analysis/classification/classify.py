@@ -89,19 +89,19 @@ def classify(
 ) -> Classification:
     """Train a classifier on saved features, cross-validate it by video, and label the other videos.
 
-    All features in the folder are evaluated on the same folds. The one with the best balanced accuracy is then trained
-    on all labels. If `labels` is a folder with `train/CLASS/` and `test/CLASS/` (or `val`, `validation`), the features
-    are instead trained on `train/` and evaluated on `test/`.
+    All features in the folder are evaluated on the same folds. The final classifier is then trained on all labels,
+    using the feature with the best balanced accuracy. If `labels` is a folder with `train/CLASS/` and `test/CLASS/` (or
+    `val`, `validation`), the classifiers are instead trained on `train/` and evaluated on `test/`.
 
     Args:
         folder: The output folder or URL of `extract`.
-        labels: A segment table with a `label` column, where a row without times labels a whole video. Or a folder with
-            one subfolder of videos per class, or a list of these.
+        labels: A segment table with a `label` column, where a row without times labels a whole video. You can also pass
+            a folder with one subfolder of videos per class, or a list of tables and folders.
         classifier: A file from `Classification.save_classifier`, to apply without training. If `labels` are given too,
             the classifier is evaluated on them.
         feature: Use only this feature, model or well-known name.
-        key: Use only this array of a feature that has several, such as "rgb" of I3D. Or one of the saved
-            `layers`, such as "layer8", in place of their mean.
+        key: Use only this array of a feature that has several, such as "rgb" of I3D. If several `layers` were saved, a
+            key such as "layer8" selects one layer instead of the mean of the layers.
         method: Logistic regression on standardized embeddings, or a vote of the nearest neighbors by cosine.
         balance: With "linear", give rare classes as much weight as frequent ones.
         neighbors: With "knn", the number of neighbors that vote.

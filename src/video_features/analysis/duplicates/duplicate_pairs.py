@@ -43,12 +43,13 @@ class Pair:
     Attributes:
         path: Path or URL of the duplicate.
         start_seconds: Start of the matching range in the duplicate. None if the features have no timestamps.
-        end_seconds: End of that range.
+        end_seconds: End of the matching range in the duplicate.
         match_path: Path or URL of the original: the kept video, or the match in `against`.
         match_start_seconds: Start of the matching range in the kept video.
-        match_end_seconds: End of that range.
-        similarity: After the videos are aligned in time, the fraction `share` of the duplicate has at least this cosine
-            similarity. With `against`, the fraction refers to the shorter of the two videos.
+        match_end_seconds: End of the matching range in the kept video.
+        similarity: The cosine similarity between the two videos, aligned in time. A fraction of the duplicate, set by
+            `share` in `find_duplicates` (80% by default), is at least this similar. With `against`, the fraction refers
+            to the shorter of the two videos.
         group: An index shared by all duplicates of the same kept video.
     """
 
@@ -92,7 +93,7 @@ class Duplicates:
         flat_rows: Number of embeddings ignored as blank (solid color or silence).
         products: Number of dot products computed.
         warnings: Caveats about the result, which were also logged.
-        videos: Number of videos, as (checked, in `against`).
+        videos: A pair: the number of videos that were checked, and the number of videos in the `against` folder.
         shots: Number of shots checked, or None if entire videos were compared.
     """
 

@@ -70,7 +70,8 @@ def find_duplicates(
             `path` is in `folder`, `match_path` is in `against`, and either may be an excerpt of the other.
         prefer: Folders of video files, in order of priority. Their videos are kept rather than copies elsewhere.
         share: A video is a duplicate if at least this fraction of it matches another video, in the same temporal order.
-        feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folder has several.
+        feature: Which feature to use, if the folder has several: a feature name, a model name, both ("clip ViT-B/32"),
+            or a well-known name such as "dinov2".
         key: The array to use if the feature has several. By default, the first embedding.
         with_flat: Also compare blank content (solid colors, silence). By default, blank content is ignored, and the
             model is loaded to detect it.

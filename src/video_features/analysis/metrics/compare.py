@@ -74,7 +74,8 @@ def compare(
         metrics: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
             `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. By default, `fd` and `kd` (`kad`
             for audio), and with `texts` also `clip_score` (`clap_score` for audio).
-        feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folders share several.
+        feature: Which feature to use, if the folders have several in common: a feature name, a model name, both ("clip
+            ViT-B/32"), or a well-known name such as "dinov2".
         key: The array to use if the feature has several, such as `flow`. By default, the first embedding.
         texts: The prompt or caption of each video: a mapping, or a file with the columns `video` and `text`.
         output: An `.npz` file to write the reference statistics to. It can be passed as `reference` later.

@@ -110,13 +110,14 @@ def search(
             the folder is embedded first.
         said: A word or a phrase to find in the outputs of `speech`, regardless of case, accents and punctuation.
         queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`.
-        top: The maximum number of hits per query. By default 10, and all of them for `said`.
-        feature: A feature, a model or a well-known name, if several in the folder fit the queries.
+        top: The maximum number of hits per query. By default, 10; `said` queries return all their hits.
+        feature: Which feature to search, if several in the folder support the queries: a feature name, a model name, or
+            a well-known name such as "siglip".
         key: The array or the saved layer to search, such as "flow" or "layer8". By default, the first embedding.
         min_score: Omit hits with a lower score.
         min_probability: For text queries, omit hits with a lower match probability. This needs a calibrated model such
-            as SigLIP. By default all hits are kept, with a warning if even the best hit is below 0.1%. 0 silences the
-            warning.
+            as SigLIP. By default all hits are kept, with a warning if even the best hit is below 0.1%. Pass 0 to
+            silence the warning.
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
         contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.

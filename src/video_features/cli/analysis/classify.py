@@ -53,7 +53,8 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
 @click.option(
     "--group",
     metavar="COLUMN",
-    help="Group the cross-validation folds by this column of the labels, such as subject.  [default: by video]",
+    help="A column of the label table, such as subject. Samples with the same value stay in the same cross-validation "
+    "fold.  [default: group by video]",
 )
 @click.option(
     "--feature",
@@ -96,7 +97,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     type=float,
     metavar="SECONDS",
     help="Width of the moving average over the predicted probabilities.  [default: the 10th percentile of the labeled "
-    "durations, at most 5]",
+    "durations, at most 5 s]",
 )
 @click.option("--key", metavar="NAME", help="Use only this output or saved layer, such as rgb or layer8.")
 @click.option(

@@ -48,8 +48,8 @@ log = logging.getLogger(__name__)
     "--ddof",
     type=int,
     metavar="0|1",
-    help="For fd: divide covariances by N (0) or by N − 1 (1).  [default: as in the recipe's published metric, "
-    "otherwise 1]",
+    help="For the fd metric: divide covariances by N − ddof, where N is the number of embeddings.  [default: as in "
+    "the recipe's published metric, otherwise 1]",
 )
 @click.option(
     "--force", is_flag=True, help="Compare even if weights or settings differ. The result lists the mismatches."

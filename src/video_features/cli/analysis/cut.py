@@ -37,7 +37,12 @@ if TYPE_CHECKING:
     shell_complete=completion.complete_folder,
     help="Output folder.",
 )
-@click.option("--copy", is_flag=True, help="Do not re-encode: fast and lossless, but clips are widened to keyframes.")
+@click.option(
+    "--copy",
+    is_flag=True,
+    help="Do not re-encode: fast and lossless, but a clip must start at a keyframe, so it may be longer than its time "
+    "range.",
+)
 @click.option("--fps", type=float, metavar="FPS", help="Frame rate of the clips.  [default: every frame]")
 @click.option(
     "--size",
@@ -55,10 +60,15 @@ if TYPE_CHECKING:
 @click.option(
     "--audio-stream",
     metavar="INDEX|LANGUAGE",
-    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects]",
+    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: the stream that ffmpeg "
+    "would select]",
 )
 @click.option("--video-stream", metavar="INDEX|LANGUAGE", help="Video stream to keep, selected like --audio-stream.")
-@click.option("--deinterlace", is_flag=True, help="Deinterlace with yadif.  [default: keep the fields and their order]")
+@click.option(
+    "--deinterlace",
+    is_flag=True,
+    help="Deinterlace with FFmpeg's yadif filter.  [default: interlaced video stays interlaced]",
+)
 @click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
 @click.option("--crf", type=float, metavar="CRF", help="x264 quality, from 0 (lossless) to 51 (worst).  [default: 18]")
 @click.option("--preset", metavar="NAME", help="x264 preset, from ultrafast to veryslow.  [default: veryfast]")

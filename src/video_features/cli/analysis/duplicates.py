@@ -37,7 +37,8 @@ if TYPE_CHECKING:
     metavar="FOLDER",
     multiple=True,
     shell_complete=completion.complete_folder,
-    help="Keep the videos in this folder rather than their copies elsewhere. Repeat in order of priority.",
+    help="Keep the videos in this folder rather than their copies elsewhere. To prefer several folders, repeat the "
+    "option, highest priority first.",
 )
 @click.option(
     "--share",

@@ -45,8 +45,8 @@ GROUPS: dict[str, list[str | Group]] = {
 }
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
 PRECUT_HELP = (
-    "Treat each listed file as already cut to its row's time range, and use the whole file.  "
-    "[default: detected by comparing the files' durations with their time ranges]"
+    "Whether the videos listed in a table are already trimmed to the table's time ranges. If so, each file is used in "
+    "full.  [default: detected by comparing the files' durations with their time ranges]"
 )
 
 

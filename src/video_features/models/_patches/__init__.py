@@ -22,8 +22,8 @@ PATCH_STRUCTURE = ModelStructure(selects_layers=True, redeclared=("pool", "layer
 class PatchSettings(ResizeSettings, FrameSettings):
     pool: PatchPool | None = setting(
         None,
-        "Output: the mean of the patch tokens, the class token (cls), or the full patch grid (tokens).  "
-        "[default: the model's own pooled output]",
+        "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
+        "grid (tokens).  [default: the model's own pooled output]",
     )
     layer: int | None = setting(
         None,

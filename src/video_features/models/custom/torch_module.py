@@ -111,8 +111,12 @@ class _ClipModule(ClipModel, _ModuleFamily):
 @dataclass(frozen=True, kw_only=True)
 class _AudioModuleSettings(AudioSettings):
     sample_rate: int = setting(16_000, "The sample rate of the module's input, in Hz.", bounds=SAMPLE_RATES)
-    window_seconds: float = setting(1.0, "The duration of one input.", bounds=DURATIONS)
-    hop_seconds: float | None = setting(None, "The time between the starts of two inputs.", bounds=DURATIONS)
+    window_seconds: float = setting(
+        1.0, "The length of each audio window that the module receives, in seconds.", bounds=DURATIONS
+    )
+    hop_seconds: float | None = setting(
+        None, "Seconds between the starts of consecutive audio windows.", bounds=DURATIONS
+    )
 
 
 class _AudioModule(AudioModel, _ModuleFamily):

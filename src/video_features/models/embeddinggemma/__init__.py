@@ -45,10 +45,10 @@ PAPER = Paper(
 )
 MODEL_TYPE = "embedding_gemma2"
 CARD = ModelCard(
-    embedding="One frame or, with `modality`, a clip's frames, its audio, or both.",
+    embedding="One frame by default. The `modality` setting selects a clip instead: its frames, its audio, or both.",
     papers=(PAPER,),
     shapes_are_known=False,
-    colours={"tagged": "transformers reads videos with torchcodec"},
+    colours={"tagged": "The transformers library reads videos with torchcodec"},
 )
 CHECKPOINTS = {"google/embeddinggemma-2": Weights(license="apache-2.0", paper=PAPER.url)}
 FPS = 1.0  # as in the model card
@@ -66,7 +66,9 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         metavar="NAME|DIR",
     )
     modality: Literal["frames", "video", "audio", "both"] = setting(
-        "frames", "Embed single frames, or clips: their frames (video), their audio, or both."
+        "frames",
+        "What each embedding represents: a single frame (frames), a clip's frames (video), a clip's audio "
+        "(audio), or a clip's frames and audio together (both).",
     )
     extraction_fps: float | None = setting(
         None,
@@ -76,7 +78,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
     )
     stack_size: int | None = setting(
         None,
-        f"Frames per clip. With audio alone, this still sets the clip's duration.  [default: {CLIP_FRAMES}]",
+        f"Frames per clip. Sets the clip's duration even if only audio is embedded.  [default: {CLIP_FRAMES}]",
         metavar="N",
         # Saved outputs without a `stack_size` are interpreted as embeddings of single frames.
         is_recorded_by_default=False,
@@ -86,17 +88,19 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
     )
     tail: Literal["drop", "pad"] = setting(
         "pad",
-        "What is left over after the last full clip: drop it, or pad it by repeating the last frame. Audio alone is "
-        "embedded at its own length.",
+        "The rest of the video after the last full clip: drop it, or pad it to a full clip by repeating the last "
+        "frame. If only audio is embedded, choosing pad keeps the rest as a shorter clip, without adding silence.",
         changes_model=False,
     )
     image_tokens: Literal[70, 140, 280, 560, 1120] | None = setting(
         None,
-        "Token budget per frame, which sets its resolution. 70 is about five times as fast as 280.  [default: the "
-        "checkpoint's: 280 for single frames, 140 in clips]",
+        "Maximum number of tokens per frame; more tokens mean a higher resolution. 70 is about five times as fast as "
+        "280.  [default: as in the checkpoint, 280 for single frames and 140 for the frames of a clip]",
     )
     truncate_dim: Literal[128, 256, 512] | None = setting(
-        None, "Keep only this many leading dimensions (Matryoshka), and normalize them.", changes_model=False
+        None,
+        "Shorten each embedding to this many dimensions (Matryoshka truncation), and L2-normalize the result.",
+        changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,

@@ -46,7 +46,8 @@ PAPER = Paper(
 )
 MODEL_TYPE = "pe_audio_video"
 CARD = ModelCard(
-    embedding="One clip: the joint embedding of its frames and audio, or of only one of them.",
+    embedding="One clip: the joint embedding of its frames and audio. The `modality` setting can select only the "
+    "frames or only the audio.",
     papers=(PAPER,),
     shapes_are_known=False,
     colours={
@@ -65,7 +66,7 @@ class Settings(ClipSettings, AudioSettings):
     model_name: str = setting(
         "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
-        "the published ones.",
+        "the published checkpoints.",
         metavar="NAME|DIR",
     )
     modality: Literal["both", "video", "audio"] = setting("both", "Embed a clip's frames (video), its audio, or both.")

@@ -39,7 +39,7 @@ IMPLEMENTATION = Paper(
     url="https://github.com/sniklaus/pytorch-pwc",
 )
 CARD = ModelCard(
-    embedding=f"{FLOW_DESCRIPTION} The model upscales both sides to multiples of 64, and scales pixel values "
+    embedding=f"{FLOW_DESCRIPTION} The model upscales width and height to multiples of 64, and scales pixel values "
     "to [0, 1].",
     papers=(PAPER, IMPLEMENTATION),
     colours={"tagged": "The model was trained on still images"},

@@ -56,8 +56,8 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
     is_small = True
     audio_stream: str | None = setting(
         None,
-        "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: "
-        "the default stream, then the one with the most channels]",
+        "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
+        "default, or else the stream with the most channels, as in ffmpeg]",
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )

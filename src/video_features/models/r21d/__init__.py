@@ -87,7 +87,9 @@ class R2Plus1D(ClipModel):
             None, "Frames per clip.  [default: 16, 32 or 8, as in the model's name]", metavar="N"
         )
         step_size: int | None = setting(
-            None, "Stride between consecutive clips, in frames.  [default: as in the model's name]", metavar="N"
+            None,
+            "Stride between consecutive clips, in frames.  [default: 16, 32 or 8, as in the model's name]",
+            metavar="N",
         )
 
     @property

@@ -37,7 +37,8 @@ PAPER = Paper(
     url="https://arxiv.org/abs/2003.12039",
 )
 CARD = ModelCard(
-    embedding=f"{FLOW_DESCRIPTION} The model pads both sides to multiples of 8, and scales pixel values to [-1, 1].",
+    embedding=f"{FLOW_DESCRIPTION} The model pads width and height to multiples of 8, and "
+    "scales pixel values to [-1, 1].",
     papers=(PAPER,),
     colours={"tagged": "The models were trained on still images"},
 )
@@ -90,16 +91,17 @@ class Settings(FlowSettings):
     finetuned_on: str = setting(
         "sintel",
         Message(
-            "Published weights: sintel, kitti or things (the authors'); sintel_v2, kitti_v2 or things_v2 (trained by "
-            "torchvision); raft_small or raft_small_v2 (the small model, trained on things). With {weights}, this only "
-            "selects the large or the small model."
+            "Pretrained weights: sintel, kitti or things (trained by RAFT's authors); sintel_v2, kitti_v2 or "
+            "things_v2 (trained by torchvision); raft_small or raft_small_v2 (the small model, trained on "
+            "FlyingThings3D). If you load your own checkpoint with {weights}, the name only selects the architecture: "
+            "large or small."
         ),
         metavar="NAME",
         names_model=True,
     )
     num_flow_updates: int = setting(
         20,
-        "Iterative updates of the flow; more updates are slower and more accurate.",
+        "Number of iterations that refine the flow. More iterations are slower and more accurate.",
         metavar="N",
         bounds=Bounds(1, 1000, "the authors use at most 32"),
     )

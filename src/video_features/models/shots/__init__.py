@@ -78,7 +78,8 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
     )
     min_seconds: float | None = setting(
         None,
-        "Merge shots shorter than this with a neighbor, across the less confident boundary.",
+        "Minimum shot duration. A shorter shot is merged with the previous or the next shot, by removing whichever "
+        "boundary has the lower probability.",
         metavar="SECONDS",
         bounds=Bounds(0, MAX_SECONDS, "no recording is longer"),
         changes_model=False,
@@ -95,14 +96,17 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
     )
     window_frames: int = setting(
         AUTHORS_WINDOW,
-        "Frames per model input, of which 25 on each side overlap with its neighbors. Longer windows are faster.",
+        "Frames per window that the model receives. The first and last 25 frames of a window serve only as context. "
+        "Longer windows are faster.",
         metavar="N",
         bounds=Bounds(AUTHORS_WINDOW, 1000, "the model compares each frame with 100 others; more gains nothing"),
         changes_model=False,
         is_recorded_by_default=False,
     )
     shrink_yuv: bool = processing_setting(
-        False, "Shrink frames before converting them to RGB, not after: faster, and pixels differ by a few levels."
+        False,
+        "Shrink frames before converting them to RGB, instead of afterward. This is faster, but changes "
+        "pixel values by a few levels out of 255.",
     )
     # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
     extraction_fps: ClassVar[None] = None  # type: ignore[misc]

@@ -136,17 +136,19 @@ class SlowFastFamily(ClipModel):
         )
         stack_size: int | None = setting(
             None,
-            "Frames per clip, at most the default. The model takes every second frame (slow_r50: every eighth); "
-            "shorter clips are padded with their last frame.  [default: 64, or 128 for 16x8]",
+            "Frames per clip. The default is also the maximum, and shorter clips are padded with their last frame. "
+            "The model uses every second frame of a clip; slow_r50 uses every eighth.  [default: 64, or 128 for the "
+            "16x8 model]",
             metavar="N",
         )
         step_size: int | None = setting(
-            None, "Stride between consecutive clips, in frames.  [default: 64, or 128 for 16x8]", metavar="N"
+            None, "Stride between consecutive clips, in frames.  [default: 64, or 128 for the 16x8 model]", metavar="N"
         )
         preprocessing: Literal["pytorchvideo", "hero"] = setting(
             "pytorchvideo",
-            "pytorchvideo (256 × 256 pixels, the authors' evaluation setup), or hero (224 × 224 pixels, with frame "
-            "sampling that depends on the video's native rate, as for the published QVHighlights features).",
+            "How frames are sampled and resized: pytorchvideo (256 × 256 pixels, the authors' evaluation setup), or "
+            "hero (224 × 224 pixels, with frame sampling that depends on the video's native rate, as for the "
+            "published QVHighlights features).",
         )
 
         @property

@@ -84,14 +84,15 @@ class Settings(AudioSettings, without=list_settings(Group.LAYERS, Group.STEPS)):
     )
     language: str | None = setting(
         None,
-        "Spoken language, as a code or an English name, such as fr or French.  "
-        "[default: a fine-tuned model's language, or else detected]",
+        "Spoken language, as a code or an English name, such as fr or French.  [default: detected from the audio, "
+        "unless a fine-tuned checkpoint specifies its language]",
         metavar="LANGUAGE",
         changes_model=False,
     )
     prompt: str | None = setting(
         None,
-        "Text that shows how to spell names and terms. It precedes every window.",
+        "Text that shows how to spell names and terms. Whisper receives this text as context for every window of "
+        "audio.",
         metavar="TEXT",
         changes_model=False,
     )
@@ -99,7 +100,10 @@ class Settings(AudioSettings, without=list_settings(Group.LAYERS, Group.STEPS)):
         False, "Translate the speech into English. Word times are then approximate.", changes_model=False
     )
     batch_size: int | None = setting(
-        8, "Windows of 30 s that are decoded together; at most 4 with OpenVINO.", metavar="N", changes_values=False
+        8,
+        "Number of 30 s audio windows to transcribe at once. OpenVINO uses at most 4.",
+        metavar="N",
+        changes_values=False,
     )
     # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
     per: ClassVar[None] = None  # type: ignore[misc]

@@ -66,8 +66,8 @@ class Settings(AudioSettings):
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # two files with post_process
         None,
         Message(
-            "Checkpoint to use instead of the published one, in the same format. {weights.pca} is the file for "
-            "{post_process}."
+            "Checkpoint to use instead of the published one, in the same format. Use {weights.pca} to replace the PCA "
+            "parameters that {post_process} applies."
         ),
         metavar="FILE",
         parts=("vggish", "pca"),
@@ -75,7 +75,8 @@ class Settings(AudioSettings):
     )
     hop_seconds: float = setting(
         0.96,
-        "Seconds between the starts of consecutive windows. A window covers 0.96 s, so shorter hops overlap.",
+        "Seconds between the starts of consecutive windows. A window covers 0.96 s, so smaller values make the "
+        "windows overlap.",
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the hop of the spectrogram, 0.01 s, to one day"),
     )
@@ -87,8 +88,8 @@ class Settings(AudioSettings):
     )
     tail: Literal["drop", "pad"] = setting(
         "drop",
-        "Audio after the last full window: drop it, or pad it with silence. With pad, the file NAME_padded_frames "
-        "counts the padded spectrogram frames of each window.",
+        "Audio after the last full window: drop it, or pad it with silence. If you choose pad, an extra output array, "
+        "padded_frames, counts the padded spectrogram frames in each window.",
     )
 
 

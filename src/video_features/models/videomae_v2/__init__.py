@@ -76,7 +76,9 @@ VARIANTS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(FirstClipSettings):
-    model_name: str = setting(GIANT, f"Model: {', '.join(VARIANTS)}. The giant is slow without a GPU.", metavar="NAME")
+    model_name: str = setting(
+        GIANT, f"Model: {', '.join(VARIANTS)}. The giant models are slow without a GPU.", metavar="NAME"
+    )
     stack_size: int = setting(16, "Frames per clip, an even number. The models were trained on 16.", metavar="N")
     step_size: int = setting(4, "Stride between consecutive clips, in frames.", metavar="N")
 

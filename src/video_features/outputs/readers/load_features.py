@@ -72,8 +72,9 @@ def load_features(
 ) -> Features[Any]:
     """Load the saved features of one video.
 
-    Values in `.npy` files are memory-mapped, so they may be larger than RAM. From object storage, each is downloaded on
-    first access to a temporary file, which lives as long as the features. Other formats are read into memory.
+    Values in `.npy` files are memory-mapped, so they may be larger than RAM. A `.npy` file in object storage is
+    downloaded on first access to a temporary file, which lives as long as the features. Other formats are read into
+    memory.
 
     Outputs of the reference tool, v-iashin/video_features, have no metadata. Their `record`, `source` and `model_name`
     are inferred from the file and folder names, and missing timestamps are NaN.

@@ -32,9 +32,10 @@ class SegmentRow:
         start_seconds: The start of the range. None is the start of the video.
         end_seconds: The end of the range, exclusive. None is the end of the video.
         columns: The further columns, as `{name: value}`.
-        fps: The frame rate of the source, if the times are frame timestamps. CSV then rounds them to milliseconds.
+        fps: The frame rate of the source, if the times are frame timestamps. If `fps` is set, the times are rounded to
+            milliseconds when saved as CSV.
         written_as: The original text of cells that were read as numbers, booleans or None, such as `0.10` or `NA`.
-            CSV keeps it.
+            Saving as CSV writes this text.
     """
 
     path: str

@@ -47,7 +47,8 @@ class SegmentTable(Sequence[Row]):
 
     Args:
         rows: The rows, which may differ in their columns.
-        columns: Further columns that come first, and exist even if no row has them.
+        columns: Names of columns to place right after `path`, `start_seconds` and `end_seconds`. The table has these
+            columns even if no row does.
 
     Attributes:
         columns: The names of the columns after `path`, `start_seconds` and `end_seconds`.

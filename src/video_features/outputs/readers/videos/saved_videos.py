@@ -93,7 +93,7 @@ class SavedVideo:
     def is_changed(self) -> bool:
         """Whether the file's content has changed since extraction.
 
-        If its modification time differs, it is hashed once.
+        If the modification time has changed, the file is hashed once to compare its content.
         """
         return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
 
