@@ -81,14 +81,14 @@ test-newest: | $(UV)
 	$(NEWEST)/bin/pytest $(PARALLEL) $(NEWEST_TESTS)
 
 # The core comes first, because some extras need newer versions of its dependencies.
-# The test tools may then upgrade nothing but tqdm.
+# The test tools may then upgrade nothing but tqdm and packaging.
 test-lowest: | $(UV)
 	$(UV) venv --clear --python $(LOWEST_PYTHON) $(LOWEST)
 	$(UV) pip install --python $(LOWEST) --resolution lowest-direct --editable '.[demo]'
 	$(LOWEST)/bin/video-features demo -o $$(mktemp -d)
 	HF_HOME=$$(mktemp -d) $(LOWEST)/bin/video-features doctor timm --model resnet18.a1_in1k
 	$(UV) pip install --python $(LOWEST) --resolution lowest-direct --upgrade --editable '.[$(USER_EXTRAS)]'
-	$(UV) pip freeze --python $(LOWEST) --exclude-editable --exclude tqdm >$(LOWEST)/lowest.txt
+	$(UV) pip freeze --python $(LOWEST) --exclude-editable --exclude tqdm --exclude packaging >$(LOWEST)/lowest.txt
 	$(UV) pip install --python $(LOWEST) --constraint $(LOWEST)/lowest.txt --editable '.[dev]'
 	$(ONE_BLAS_THREAD) $(LOWEST)/bin/pytest $(PARALLEL) $(QUICK)
 
