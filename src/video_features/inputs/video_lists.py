@@ -162,7 +162,11 @@ def iter_list(
     where = "standard input" if name == "-" else display_location(name)
     reader = _ListReader(name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns))
     entries = _read_entries(name, reader, where)
-    yield from _without_columns(entries) if uses_columns is False else map(_with_columns, entries)
+    if uses_columns is False:
+        yield from _without_columns(entries)
+    else:  # also if it is unknown, because the caller may pass the videos to a model that reads the columns
+        for entry in entries:
+            yield _with_columns(entry)
 
 
 def _without_columns(entries: Iterable[_Entry]) -> Iterator[Video]:

@@ -43,7 +43,7 @@ class ExistingOutput:
 
 @dataclass(frozen=True)
 class BareArrays:
-    """Array files without a sidecar that a sink found under an output name.
+    """Array files that already exist where a video's output would be saved, but have no sidecar file.
 
     Attributes:
         output: Reads the arrays. The first of its `files` holds feature values.

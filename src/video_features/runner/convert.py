@@ -80,8 +80,8 @@ def convert(
     check_not_empty(Setting("folder"), fspath(folder))
     check_not_empty(Setting("output"), fspath(output))
     source, target = parse_location(folder), parse_location(output)
-    # Some names, such as "parquet", are both a feature format and a segment format. They mean the feature format unless
-    # `per` is given.
+    # `convert` either rewrites the features in another format, or exports a table of segments. A format that can do
+    # both, such as "parquet", exports a table only if `per` says what its rows are.
     is_export = per is not None or (format in SEGMENT_FORMATS and f"save_{format}" not in list_format_names())
     # Converted features could overwrite a source that lies inside the target. Exported segments may go there.
     if _is_inside(target, source) or (_is_inside(source, target) and not is_export):

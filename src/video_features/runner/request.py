@@ -100,7 +100,7 @@ class Request:
             )
             settings = _apply_recipe(recipe, selections, settings, only_to_run=was_applied_by_load)
         settings = resolve_settings(selections, settings)
-        _check_model_is_used(selections, settings)
+        _check_model_is_unambiguous(selections, settings)
         run, settings_by_name = _split_settings(selections, settings, loaded)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
@@ -238,7 +238,7 @@ def _drop_replaced(
     return kept
 
 
-def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
+def _check_model_is_unambiguous(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
     """Raise SettingsError if it is unclear which model `--model` replaces, as in `siglip,dinov2 --model NAME`."""
     model = settings.get("model_name")
     with_model_setting = {

@@ -125,7 +125,10 @@ class PoolingFinder(CallCounter):  # type: ignore[no-untyped-call]
         return maps
 
     def _list_maps(self, output: Tensor, *own_taps: Tap) -> list[FeatureMap]:
-        """Return the feature maps that were pooled into `output`, latest first, or `output` if it is not pooled."""
+        """Return the feature maps that were pooled into `output`, or `output` itself if it is not pooled.
+
+        An output can combine several maps, as in a model with two streams. The map that was pooled last comes first.
+        """
         history = self._get_history(output)
         if self._count_position_axes(output):
             return [FeatureMap((*own_taps, *self._list_sources(output)), output.shape, history.is_declared)]

@@ -282,7 +282,7 @@ def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[st
         file = resolve_weights(weights, model=name)
         path, sha256 = file.path, file.sha256
 
-    # The arguments form the cache key, which is the only purpose of `sha256`.
+    # `sha256` is passed only so that it becomes part of the cache key.
     @disk_cached("open_clip_torch", "torch")
     def patch_shapes(
         architecture: str, sha256: str, key: str | None, all_layers: bool, crop_size: int | None

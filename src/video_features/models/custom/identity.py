@@ -168,8 +168,15 @@ def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     assert probe is not None
     cpu_key = f"cpu {key}"
     is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and probe.is_repeatable
-    if not is_repeatable_module or not (probe.has_asked_worker or cpu_key in identity.signatures):
-        return True  # the check is impossible or not needed
+    if not is_repeatable_module:
+        return True  # the check is impossible
+    has_parent_results = cpu_key in identity.signatures
+    if not probe.has_asked_worker and not has_parent_results:
+        return True  # the check is not needed
     with noting_writes(identity.containers):  # keeps the pass's side effects out of the model's digest
         signature = probe.measurer.create_cpu_signature()
-    return signature is None or signature.agrees_with(identity.signatures.setdefault(cpu_key, signature))
+    if signature is None:
+        return True
+    if not has_parent_results:  # this process is the parent
+        identity.signatures[cpu_key] = signature
+    return signature.agrees_with(identity.signatures[cpu_key])
