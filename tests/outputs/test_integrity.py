@@ -26,6 +26,7 @@ from support.media.media_files import gray_frames, write_video
 from support.mocks.s3_server import delayed, objects, put, s3
 from support.outputs import legacy_formats, legacy_outputs, packed_datasets
 from support.outputs.packed_datasets import SUFFIXES, check, videos
+from support.platforms import is_older
 from video_features import OutputError, convert, extract, iter_features, load_features, status
 from video_features.cli import reference
 from video_features.cli.main import cli
@@ -272,6 +273,8 @@ def test_advice_of_load_features_repairs(damage: str, root: Path | str) -> None:
 @pytest.mark.parametrize("format", [format for format in FORMATS if format != "parquet"])
 @pytest.mark.parametrize("number", [np.nan, np.inf])
 def test_legacy_outputs_are_checked_for_nan_and_infinity(format: str, number: float, tmp_path: Path) -> None:
+    if format == "lance" and is_older("pylance", "7"):
+        pytest.skip("a newer pylance wrote this dataset; see the next test")
     root = shutil.copytree(legacy_formats.FOLDER / "disk" / format, tmp_path / "out")
     given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", format)
 
@@ -288,6 +291,16 @@ def test_legacy_outputs_are_checked_for_nan_and_infinity(format: str, number: fl
     if not is_packed:
         damage_file(root, "waits_trouble.[np]*", UNREADABLE["zeros"])
         assert rerun() == ["skipped", "skipped", "done"]
+
+
+def test_old_pylance_asks_for_an_upgrade_to_add_to_a_newer_dataset(tmp_path: Path) -> None:
+    if not is_older("pylance", "7"):
+        pytest.skip("needs the pylance of `make test-lowest`")
+    root = shutil.copytree(legacy_formats.FOLDER / "disk" / "lance", tmp_path / "out")  # has a video to pack
+    given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", "lance")
+    with pytest.raises(OutputError, match="pip install --upgrade pylance"):
+        extract(given, "trouble", output=root, **settings).run()
+    assert sorted(features.name for features in iter_features(root)) == sorted(given)
 
 
 @pytest.mark.slow

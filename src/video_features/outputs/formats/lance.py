@@ -83,15 +83,26 @@ def commit(files: Sequence[str]) -> None:
     removed = [fragment_id for name, fragment_id in fragment_ids.items() if name not in names]
     if added or removed:
         change = lance.LanceOperation.Update(removed_fragment_ids=removed, new_fragments=added)
-        dataset = lance.LanceDataset.commit(
-            dataset, change, read_version=dataset.version, storage_options=STORAGE_OPTIONS
-        )
+        try:
+            dataset = lance.LanceDataset.commit(
+                dataset, change, read_version=dataset.version, storage_options=STORAGE_OPTIONS
+            )
+        except OSError as error:
+            if any(_get_file_version(fragment) != dataset.data_storage_version for fragment in added):
+                advice = "if this pylance cannot mix versions of Lance's format, run `pip install --upgrade pylance`"
+                raise OSError(f"{error}; {advice}") from error
+            raise
     # Tag the new version, because Lance keeps the files of a tagged version even if a user compacts the dataset.
     tags = dataset.tags.list()
     if VERSION_TAG not in tags:
         dataset.tags.create(VERSION_TAG, dataset.version)
     elif tags[VERSION_TAG]["version"] != dataset.version:
         dataset.tags.update(VERSION_TAG, dataset.version)
+
+
+def _get_file_version(fragment: FragmentMetadata) -> str:
+    file = fragment.files[0]
+    return f"{file.file_major_version}.{file.file_minor_version}"
 
 
 class LanceReader(ShardReader):
