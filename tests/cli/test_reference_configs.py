@@ -14,6 +14,7 @@ from video_features.cli import reference
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
 from video_features.cli.runs import config
+from video_features.runtimes import devices
 
 # The keys of each file, with the defaults of the reference tool.
 FRAMES = {"batch_size": "1", "extraction_fps": "null", "extraction_total": "null"}
@@ -54,6 +55,16 @@ def test_both_command_lines_read_the_same(feature: str, tmp_path: Path, caplog: 
     words = dotlist_to_request(parse_dotlist([f"config={file}"]))
     assert found.to_request([feature], reference.REFERENCE_DEFAULTS) == words and words.videos == ("a.mp4", "b c.mp4")
     assert [record.getMessage().endswith("; using the CPU instead") for record in caplog.records] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("requested", "num_gpus", "used"), [("cuda:1", 1, "cuda:0"), ("cuda:2", 2, "cpu"), ("mps", 1, "cpu")]
+)
+def test_missing_gpu_is_replaced_by_the_only_gpu(requested, num_gpus, used, monkeypatch, caplog):
+    gpus = [devices.Device("cuda", index) for index in range(num_gpus)]
+    monkeypatch.setattr(devices, "available_devices", lambda: [*gpus, devices.CPU])
+    request = dotlist_to_request(parse_dotlist(["feature_type=s3d", "video_paths=a.mp4", f"device={requested}"]))
+    assert request.run.device == used and f"device {requested!r} is not available" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -128,11 +128,11 @@ class ParsedConfig:
             for text in self.warnings:
                 log.warning(text)
             # The reference tool's configs set `device`. Drop it if the command line sets `devices`. If it names a GPU
-            # that is unavailable, use the CPU, as the reference tool does.
+            # that is unavailable, the reference tool does not fail either.
             if "devices" in settings:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
-                merged["device"] = _device_or_cpu(merged["device"])
+                merged["device"] = _choose_available_device(merged["device"])
         return ParsedConfig(self.features, paths, list_files, merged)
 
     def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
@@ -372,12 +372,16 @@ def _to_path_string(item: Any) -> str:
     return text
 
 
-def _device_or_cpu(device: Any) -> str:
-    """Fall back to the CPU with a warning if the device is unavailable, as the reference tool does."""
-    from ...runtimes.devices import choose_device
+def _choose_available_device(device: Any) -> str:
+    """Return the device. If it is unavailable, warn and return the machine's only GPU, or else the CPU."""
+    from ...runtimes.devices import available_devices, choose_device
 
     try:
         return str(choose_device(coerce("device", device, str | None)))
     except SettingsError as error:
+        gpus = [gpu for gpu in available_devices() if gpu.type == "cuda"]
+        if len(gpus) == 1 and str(device).startswith("cuda:"):  # a Slurm job sees its GPU as cuda:0, whichever it is
+            log.warning("%s; using the only GPU, %s, instead", error, gpus[0])
+            return str(gpus[0])
         log.warning("%s; using the CPU instead", error)
         return "cpu"
