@@ -1,33 +1,46 @@
-"""Measures how much `--fast` changes embeddings and cuts, with trained weights on real footage.
+"""Measures how much TF32, fp16, bf16 and `--fast` change the results, with trained weights on real footage and speech.
 
-    python benchmarks/fast.py [embeddings] [shots]
+    python benchmarks/fast.py [embeddings] [flow] [speech] [shots]
 
-bf16 is simulated (tests/support/mocks/simulated_bf16.py), so the results do not depend on the CPU.
-Needs the extra `dev`.
+The formats are simulated (tests/support/mocks/simulated_precision.py), so the results do not depend on the hardware,
+and say nothing about speed. Needs the environment of `make test`, and the Debian packages of speech_recordings.py.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 import sys
+from collections.abc import Iterator, Sequence
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 
 import av
 import harness
 import numpy as np
 import numpy.typing as npt
+import speech_recordings
+import torch
+from huggingface_hub import hf_hub_download
 from speed import count_shared_cuts
 
-from video_features import load
+from video_features import Extractor, Video, load
 
-sys.path.append(str(Path(__file__).parents[1] / "tests"))
-from support.mocks.simulated_bf16 import simulated_bf16_cpu
+TESTS = Path(__file__).parents[1] / "tests"
+sys.path.append(str(TESTS))
+from support.mocks.simulated_precision import Rounding, simulated_rounding  # noqa: E402
+from support.models.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint  # noqa: E402
 
-MODELS = (
-    *("google/siglip-base-patch16-224", "google/siglip2-base-patch16-224", "facebook/dinov2-small"),
-    *("google/vit-base-patch16-224", "clip", "resnet18.a1_in1k", "resnet50.a1_in1k", "tf_efficientnet_lite0"),
+FORMATS = ("tf32", "fp16", "bf16")
+FRAME_MODELS = (
+    *("clip", "google/siglip-base-patch16-224", "google/siglip2-base-patch16-224", "facebook/dinov2-small"),
+    *("google/vit-base-patch16-224", "microsoft/resnet-50", "resnet18.a1_in1k", "resnet50.a1_in1k"),
+    *("resnet50.tv_in1k", "tf_efficientnet_lite0"),
 )
+WHISPERS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
+AUDIO_MODELS = (*WHISPERS, "facebook/wav2vec2-base-960h", "facebook/w2v-bert-2.0")
+RAFT_SMALL = TESTS / "golden/raft_small/raft-small.pth"
 FOOTAGE = ("bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4")
 # Uncut takes: the video, the first frame and the number of frames.
 TAKES = (
@@ -39,18 +52,93 @@ MONTAGE_CUTS = 100
 MONTAGE_SIZE = (640, 360)
 
 
+def load_on_cpu(name: str, **settings: Any) -> Extractor:
+    return load(name, device="cpu", runtime="torch", **settings)
+
+
+def embed(extractor: Extractor, videos: Sequence[Path | Video]) -> npt.NDArray[np.float32]:
+    return np.concatenate([extractor.extract(video).embeddings for video in videos])
+
+
+def write_speech(path: Path) -> None:
+    sentences = [speech_recordings.decode(file) for file, _ in speech_recordings.prompts("en")[::20][:5]]
+    speech_recordings.write_wav(path, np.concatenate(sentences))
+
+
+def write_i3d(path: Path) -> None:
+    torch.save(convert_flax_checkpoint(find_flax_checkpoint()), path)
+
+
+def iter_embedding_cases() -> Iterator[tuple[str, Extractor, list[Path]]]:
+    """Yield a label, an extractor and its inputs, for each checkpoint."""
+    videos = [harness.footage(name) for name in FOOTAGE]
+    sampling = {"fps": 0.5, "batch_size": 8}
+    for model in FRAME_MODELS:
+        yield model, load_on_cpu(model, **sampling), videos
+    torchvision_weights = hf_hub_download("timm/resnet50.tv_in1k", "model.safetensors")  # IMAGENET1K_V1
+    yield "resnet", load_on_cpu("resnet", weights=torchvision_weights, **sampling), videos
+    i3d = {"checkpoint": "tfhub", "streams": "rgb", "weights": harness.cached("tfhub_i3d.pt", write_i3d)}
+    yield "i3d", load_on_cpu("i3d", stack_size=16, step_size=128, **i3d), videos
+    yield "xclip", load_on_cpu("xclip", step_size=128), videos
+    yield "vjepa2", load_on_cpu("vjepa2", stack_size=4, step_size=256), videos
+    yield "embeddinggemma", load_on_cpu("embeddinggemma", modality="frames", extraction_total=1), videos[:2]
+    for model in AUDIO_MODELS:
+        yield model, load_on_cpu("hf_audio", model=model), [harness.cached("sentences.wav", write_speech)]
+
+
 def compare_embeddings() -> None:
     rows = []
-    for model in MODELS:
-        embeddings = {}
-        with simulated_bf16_cpu():
-            for precision in ("bf16", "fp32"):
-                extractor = load(model, fps=0.5, device="cpu", runtime="torch", precision=precision)
-                parts = [extractor.extract(harness.footage(name)).embeddings for name in FOOTAGE]
-                embeddings[precision] = np.concatenate(parts)
-        cosine = harness.min_cosine(embeddings["bf16"], embeddings["fp32"])
-        rows.append([f"`{model}`", f"{cosine:.4f}", "yes" if extractor.fast_choices.tolerates_bf16 else "no"])
-    harness.print_table(["model", "min cosine of bf16", "`--fast` uses bf16"], rows)
+    for label, extractor, videos in iter_embedding_cases():
+        exact = embed(extractor, videos)
+        cells = dict.fromkeys(FORMATS, "–")
+        for number_format in FORMATS:
+            if (label, number_format) == ("embeddinggemma", "fp16"):  # its authors warn that it overflows
+                continue
+            rounding = Rounding(number_format)
+            with simulated_rounding(rounding):
+                rounded = embed(extractor, videos)
+            errors = np.linalg.norm(rounded - exact, axis=-1) / np.linalg.norm(exact, axis=-1)
+            cells[number_format] = f"{errors.max():.2%}"
+        rows.append([f"`{label}`", *cells.values(), f"{rounding.largest:,.0f}"])
+        print(*rows[-1], file=sys.stderr)
+    harness.print_table(["model", *FORMATS, "largest product"], rows)
+
+
+def compare_flow() -> None:
+    """Print the endpoint error of RAFT-small in TF32. Its correlation is its only product that is no convolution."""
+    extractor = load_on_cpu("raft", finetuned_on="raft_small", weights=RAFT_SMALL, side_size=256)
+    pairs = [
+        Video(harness.footage(name), start_seconds=start, end_seconds=start + 0.09)
+        for name in FOOTAGE
+        for start in (0.5, 2, 3.5)
+    ]
+    exact = [embed(extractor, [pair]) for pair in pairs]
+    rows = []
+    for label, rounding in {"TF32": Rounding("tf32"), "fp32": Rounding("tf32", re.compile("conv"))}.items():
+        with simulated_rounding(rounding):
+            differences = [embed(extractor, [pair]) - flow for pair, flow in zip(pairs, exact, strict=True)]
+        errors = np.concatenate([np.linalg.norm(difference, axis=1).ravel() for difference in differences])
+        rows.append([label, *(f"{error:.4f} px" for error in (errors.mean(), np.quantile(errors, 0.99), errors.max()))])
+    harness.print_table(["correlation in", "mean error", "99th percentile", "worst pixel"], rows)
+
+
+def compare_speech() -> None:
+    recording = harness.cached("sentences.wav", write_speech)
+    rows = []
+    for model in WHISPERS:
+        extractor = load_on_cpu("speech", model=model)
+        exact = extractor.extract(recording)
+        row = [f"`{model}`", len(exact)]
+        for number_format in ("tf32", "fp16"):
+            rounding = Rounding(number_format)
+            with simulated_rounding(rounding):
+                rounded = extractor.extract(recording)
+            if list(rounded.texts) == list(exact.texts):
+                row.append(f"the same text, within {np.abs(rounded.start_seconds - exact.start_seconds).max():.2f} s")
+            else:
+                row.append("another text")
+        rows.append([*row, f"{rounding.largest:,.0f}"])
+    harness.print_table(["model", "time steps", "tf32", "fp16", "largest product"], rows)
 
 
 def write_montage(path: Path) -> None:
@@ -74,7 +162,7 @@ def write_montage(path: Path) -> None:
 
 
 def find_cuts(video: Path, **settings: object) -> npt.NDArray[np.float64]:
-    features = load("shots", device="cpu", **settings).extract(video)
+    features = load_on_cpu("shots", **settings).extract(video)
     return np.rint(features.start_seconds[1:] * features.fps)
 
 
@@ -86,22 +174,26 @@ def compare_shots() -> None:
     rows = []
     for label, video in videos.items():
         default = find_cuts(video)
-        with simulated_bf16_cpu():
-            in_bf16 = find_cuts(video, fast=True, runtime="torch")
-        in_fp32 = find_cuts(video, window_frames=300, shrink_yuv=True)  # the other choices of `fast`
         row = [label, len(default)]
-        for cuts in (in_fp32, in_bf16):
-            row += [count_shared_cuts(cuts, default), len(cuts) - count_shared_cuts(default, cuts)]
-        rows.append(row)
-    harness.print_table(["footage", "cuts by default", "found by `--fast`", "extra", "found in bf16", "extra"], rows)
+        for number_format in ("fp32", "fp16", "bf16"):
+            rounding = Rounding(number_format)
+            with simulated_rounding(rounding):
+                cuts = find_cuts(video, fast=True, precision="fp32")
+            row.append(
+                f"{count_shared_cuts(cuts, default)} found, {len(cuts) - count_shared_cuts(default, cuts)} extra"
+            )
+        rows.append([*row, f"{rounding.largest:,.0f}"])
+    harness.print_table(
+        ["footage", "cuts by default", "`--fast` in fp32", "in fp16", "in bf16", "largest product"], rows
+    )
 
 
-CASES = {"embeddings": compare_embeddings, "shots": compare_shots}
+CASES = {"embeddings": compare_embeddings, "flow": compare_flow, "speech": compare_speech, "shots": compare_shots}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, both")
+    parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, all")
     cases = parser.parse_args().cases or list(CASES)
     if unknown := set(cases) - set(CASES):
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(CASES)}")

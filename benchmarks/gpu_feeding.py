@@ -2,7 +2,7 @@
 
 Runs on the CUDA stub in tests/support/cuda_stub, whose kernels compute nothing, so it needs no GPU. What remains is the
 host's work in all threads: decoding, copies to pinned memory, PyTorch's dispatch, batching and timestamps. The
-time in NVIDIA's driver is missing, and the models always run as CUDA graphs.
+time in NVIDIA's driver is missing, and the models run as CUDA graphs, as with `--fast`.
 
 Bare decoding is a PyAV loop in one thread that discards its YUV frames. Beyond that, a small frame costs about as much
 for timestamps and batching as for the copy and the kernel launches. At 1080p, the copy is the largest part.
@@ -81,7 +81,7 @@ def load_extractor(feature: str) -> video_features.Extractor:
 
     case = CASES[feature]
     case.prepare(CACHE)
-    return video_features.load(feature, device="cuda", **case.all_settings(CACHE, "auto"))
+    return video_features.load(feature, device="cuda", fast=True, precision="fp32", **case.all_settings(CACHE, "auto"))
 
 
 def measure(extractors: Sequence[video_features.Extractor], video: Path, runs: int) -> list[str]:

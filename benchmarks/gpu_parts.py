@@ -57,7 +57,7 @@ DECODERS, COUNTS = ("cpu", "nvdec"), (1, 2, 4, 8)  # of threads, or of processes
 BUNNY_SECONDS, TIMES = 5.28, 12  # of 720p
 TIMES_FOR_RUNS = {"video": 120, "audio": 600}
 RUN_SECONDS = 12  # of each timed extraction; in a shorter one, the wait for the first batch would dominate
-# Warm-up runs grow to these fractions of that time, while libraries choose their kernels and graphs are captured.
+# Warm-up runs grow to these fractions of that time, while libraries choose their kernels.
 GROWTH = (1 / 8, 1 / 4, 1)
 MOST_FLOW_SECONDS = 8  # of video: its flow takes 1.5 GB
 FRAMES = 40  # that are compared with those of the CPU

@@ -172,7 +172,17 @@ def format_exception(error: BaseException) -> str:
 
 def error_message(error: BaseException) -> Message:
     """Return the message of one of this package's errors, or the type and message of any other."""
-    return to_message(error if isinstance(error, VideoFeaturesError) else format_exception(error))
+    if isinstance(error, VideoFeaturesError):
+        return to_message(error)
+    return to_message(format_exception(error), hints=getattr(error, "vf_hints", ()))
+
+
+def attach_hint(error: BaseException, hint: AnyHint) -> None:
+    """Add a next step to another library's error, which keeps its type. `error_message` and tracebacks show it."""
+    if not hasattr(error, "vf_hints"):
+        vars(error)["vf_hints"] = [hint]
+        if sys.version_info >= (3, 11):
+            error.add_note(str(Message("{}", hint)))
 
 
 def failure_reason(error: BaseException, location: str) -> str:

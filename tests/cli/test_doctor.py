@@ -6,6 +6,7 @@ import platform
 import re
 import sys
 import types
+from functools import partial
 
 import numpy as np
 import pytest
@@ -215,8 +216,6 @@ class FakeGpu:
         runtime = TorchRuntime(spec.build(), Placement(CPU))
         if placement.device.type == "cuda":
             runtime.preprocessing_device = torch.device("cpu")
-            runtime.graphs = CudaGraphRunner(self.capture, synchronize=lambda: None)
-            runtime.graphs.min_launch_fraction = 1  # as for a model whose graphs never pay off
         return runtime
 
     def capture(self, function, captured):
@@ -242,6 +241,8 @@ def gpu(monkeypatch):
     fake = FakeGpu()
     monkeypatch.setattr(devices, "available_devices", lambda: [GPU, Device("mps"), CPU])
     monkeypatch.setattr(model_runner, "create_runtime", fake.create_runtime)
+    create_graphs = partial(CudaGraphRunner, fake.capture, synchronize=lambda: None)
+    monkeypatch.setattr("video_features.runtimes.cuda_graphs.CudaGraphRunner", create_graphs)
     monkeypatch.setattr(nvdec, "create_gpu_context", fake.create_decoder)
     return fake
 

@@ -19,7 +19,7 @@ NOISE = np.random.default_rng(0).integers(0, 256, (6, 32, 48, 3), np.uint8)
 
 def read_pixels(source: Any, **settings: Any) -> np.ndarray:
     """Return the 4 × 4 pixels that the model gets, as (N, 4, 4, 3)."""
-    features = load(Pixels, device="cpu", runtime="torch", mean=0, std=1, **settings).extract(source, source_fps=2)
+    features = load(Pixels, device="cpu", mean=0, std=1, **settings).extract(source, source_fps=2)
     return np.rint(255 * features.embeddings).reshape(-1, 3, 4, 4).transpose(0, 2, 3, 1)
 
 

@@ -114,9 +114,10 @@ def test_missing_operation_falls_back_to_the_cpu(mac: Mac, caplog: pytest.LogCap
     assert extract_colour() == ("cpu", COLOUR) and "aten::max_pool3d" in caplog.text
 
 
-def test_requested_mps_is_neither_checked_nor_replaced(mac: Mac) -> None:
+def test_requested_mps_is_checked_but_not_replaced(mac: Mac, caplog: pytest.LogCaptureFixture) -> None:
     mac.fault = torch.zeros_like
-    assert extract_colour(device="mps") == ("mps", [0] * 5) and mac.loads == ["mps"]
+    assert extract_colour(device="mps") == ("mps", [0] * 5)
+    assert "may give wrong values on mps (colour differs from the CPU" in caplog.text
     mac.can_allocate = False
     with pytest.raises(RuntimeError, match="out of memory"):
         extract_colour(device="mps")

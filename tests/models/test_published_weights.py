@@ -18,7 +18,7 @@ import torch
 from PIL import Image
 
 from support.media.media_files import tones, write_audio
-from support.mocks.simulated_bf16 import simulated_bf16_cpu
+from support.mocks.simulated_precision import simulated_bf16_cpu
 from video_features import Video, embed_text, extract, load
 from video_features.weights.connectivity import check_reachable
 

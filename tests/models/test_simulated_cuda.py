@@ -18,6 +18,7 @@ import test_pe_av
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import grid_sample
+from torch.overrides import TorchFunctionMode
 from torchvision.models import get_model
 from torchvision.models.video import SwinTransformer3d
 
@@ -30,7 +31,7 @@ from video_features.models.raft import modeling_raft as raft
 from video_features.models.registry import NOT_FAMILIES
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
-from video_features.runtimes.pytorch import TorchRuntime
+from video_features.runtimes.pytorch import TorchRuntime, make_contiguous
 
 pytestmark = [pytest.mark.slow, test_hf_audio.IGNORE_EMPTY_MEL_FILTER]
 
@@ -159,6 +160,16 @@ def run_on_gpu(stream: Stream, item: Any, precision: str) -> npt.NDArray[np.floa
     return np.asarray(stream.postprocess(features, prepared.shape))[0]
 
 
+class DenseWeightsOnly(TorchFunctionMode):
+    """Rejects a slice as the weights of a convolution or a linear layer: before 2.14, MPS ignores its strides."""
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if getattr(function, "__name__", "").startswith(("conv", "linear")):
+            weight = args[1] if len(args) > 1 else kwargs["weight"]
+            assert weight.is_contiguous(), f"strided weights {weight.shape}"
+        return function(*args, **(kwargs or {}))
+
+
 with_every_case = pytest.mark.parametrize("extractor", CASES, ids=name_case, indirect=True)
 
 
@@ -178,7 +189,9 @@ def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
 def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, monkeypatch: pytest.MonkeyPatch) -> None:
     def create_runtime(spec: Any, placement: Placement) -> TorchRuntime:
         (stream,) = [stream for stream in extractor.all_streams() if spec.key.startswith(f"{stream.key} ")]
-        return TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch"))
+        runtime = TorchRuntime(stream.run.runtime.model, Placement(GPU))
+        make_contiguous(runtime.model)  # as on MPS
+        return runtime
 
     def run_on_gpu_only(stream: Stream, spec: Any, device: Any, items: Any) -> Any:
         if device == GPU:
@@ -189,7 +202,7 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
     monkeypatch.setattr(device_check, "_run_batch", run_on_gpu_only)
     monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
     monkeypatch.setattr("video_features.extraction.probing.device_check.write_cache_entry", lambda *_: None)
-    with simulated_cuda():
+    with simulated_cuda(), DenseWeightsOnly():
         assert extractor._find_device_fault(GPU) is None
 
 

@@ -7,19 +7,34 @@ from contextlib import nullcontext
 
 import numpy as np
 import pytest
+import torch
 from click.testing import CliRunner
 
 from support.media.media_files import write_video
-from support.mocks.simulated_bf16 import simulated_bf16_cpu
+from support.mocks.simulated_precision import simulated_bf16_cpu
 from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
+from video_features.extraction.inference.fast_mode import FP16_MODELS
 from video_features.runner import progress
-from video_features.runtimes import model_runner
-from video_features.runtimes.devices import Device
+from video_features.runtimes import devices, model_runner
+from video_features.runtimes.base import Placement
+from video_features.runtimes.devices import CPU, Device
 from video_features.runtimes.nvidia import NvidiaGpu
+from video_features.runtimes.pytorch import TorchRuntime
 
 transformers = pytest.importorskip("transformers")
+
+GPU = Device("cuda", 0)
+T4, A100 = "Tesla T4", "NVIDIA A100-SXM4-40GB"
+CAPABILITIES = {
+    "Tesla P100-PCIE-16GB": 60,
+    "Tesla V100-SXM2-16GB": 70,
+    "NVIDIA GeForce GTX 1660 Ti": 75,
+    "NVIDIA T1000 8GB": 75,
+    T4: 75,
+    A100: 80,
+}
 
 
 @pytest.fixture(scope="module")
@@ -72,10 +87,88 @@ def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path)
         assert first.features.record["settings"]["precision"] == second.record["settings"]["precision"] == expected
 
 
-@pytest.mark.parametrize(("capability", "precision"), [(75, "fp32"), (80, "bf16")])  # Turing, Ampere
-def test_gpu_needs_ampere(capability, precision, vit, monkeypatch):
-    monkeypatch.setattr(model_runner, "query_gpus", lambda: [NvidiaGpu("GPU", capability, 0, (12, 4))])
-    assert load("hf_image", model=vit, fast=True).placement(Device("cuda", 0)).precision == precision
+@pytest.fixture
+def use_gpu(monkeypatch):
+    """Return a function that makes a GPU the default device. It computes on the CPU, in fp32."""
+
+    def use(name):
+        monkeypatch.setattr(devices, "available_devices", lambda: [GPU, CPU])
+        monkeypatch.setattr(model_runner, "query_gpus", lambda: [NvidiaGpu(name, CAPABILITIES[name], 0, (12, 4))])
+        monkeypatch.setattr(model_runner, "create_runtime", lambda spec, _: TorchRuntime(spec.build(), Placement(CPU)))
+
+    return use
+
+
+@pytest.fixture
+def measured_vit(vit, monkeypatch):
+    monkeypatch.setitem(FP16_MODELS, "hf_image", ("vit",))
+    return vit
+
+
+def find_format(model, **settings):
+    placement = load(model, device="cpu", fast=True, **settings).placement(GPU)
+    return "tf32" if placement.tf32 else placement.precision
+
+
+@pytest.mark.parametrize(
+    ("gpu", "settings", "expected"),
+    [
+        ("Tesla P100-PCIE-16GB", {}, "fp32"),
+        ("Tesla V100-SXM2-16GB", {}, "fp16"),
+        ("NVIDIA GeForce GTX 1660 Ti", {}, "fp32"),
+        ("NVIDIA T1000 8GB", {}, "fp32"),
+        (T4, {}, "fp16"),
+        (T4, {"pool": "tokens"}, "fp32"),
+        (T4, {"precision": "fp32"}, "fp32"),
+        (A100, {}, "fp16"),
+        (A100, {"pool": "tokens"}, "tf32"),
+        (A100, {"precision": "bf16"}, "bf16"),
+        (A100, {"precision": "fp32"}, "fp32"),
+        (A100, {"pool": "tokens", "tf32": False}, "fp32"),
+    ],
+)
+def test_format_of_a_measured_checkpoint(gpu, settings, expected, measured_vit, use_gpu):
+    use_gpu(gpu)
+    assert find_format(measured_vit, **settings) == expected
+
+
+@pytest.mark.parametrize(("gpu", "expected"), [(T4, "fp32"), (A100, "bf16")])
+def test_other_weights_and_users_models_get_no_fp16(gpu, expected, measured_vit, use_gpu):
+    use_gpu(gpu)
+    assert find_format(measured_vit, weights=f"{measured_vit}/model.safetensors") == expected
+    assert find_format(torch.nn.AdaptiveAvgPool2d(1)) == "fp32"
+
+
+def test_tf32_is_recorded_and_resumes_like_any_choice_of_fast(vit, videos, tmp_path, use_gpu):
+    def run(count, gpu, **settings):
+        use_gpu(gpu)
+        outcomes = extract(videos[:count], vit, pool="mean", device="cuda", output=tmp_path / "out", **settings)
+        return [outcome.status for outcome in outcomes]
+
+    assert run(1, A100) == ["done"]
+    assert run(2, A100, fast=True) == ["skipped", "done"]
+    assert run(3, T4, fast=True) == ["skipped", "skipped", "done"]
+    assert run(3, A100) == ["skipped", "failed", "skipped"]
+    recorded = [load_features(tmp_path / "out", video=name).record["settings"]["tf32"] for name in "abc"]
+    assert recorded == [False, True, False]
+
+
+def test_overflow_is_not_saved_and_names_the_precision(measured_vit, videos, tmp_path, use_gpu, monkeypatch):
+    use_gpu(T4)
+    monkeypatch.setattr(TorchRuntime, "forward", lambda _, rows: (np.full((len(rows), 16), np.inf, np.float32), None))
+    (outcome,) = extract(videos[:1], measured_vit, device="cuda", fast=True, output=tmp_path / "out")
+    assert outcome.status == "failed" and 'too large for fp16: use precision="fp32"' in outcome.reason
+    assert not list(tmp_path.rglob("*.npy"))
+
+
+@pytest.mark.parametrize(
+    ("gpu", "options", "hints"), [(A100, [], 1), (A100, ["--fast"], 0), (A100, ["--precision", "fp16"], 0), (T4, [], 0)]
+)
+def test_command_offers_idle_tensor_cores(gpu, options, hints, vit, videos, tmp_path, use_gpu, caplog):
+    use_gpu(gpu)
+    arguments = ["extract", vit, *videos, "--device", "cuda", "-o", tmp_path / "out", *options]
+    assert CliRunner().invoke(cli, list(map(str, arguments))).exit_code == 0
+    assert caplog.text.count("tensor cores") == hints
 
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
@@ -114,4 +207,4 @@ def test_long_run_suggests_fast_once(has_bf16, options, seconds, hints, vit, vid
     with simulated_bf16_cpu() if has_bf16 else nullcontext():
         result = CliRunner().invoke(cli, list(map(str, arguments)))
     assert result.exit_code == 0, result.output
-    assert caplog.text.count("runs faster here with fast=True") == hints
+    assert caplog.text.count("may run faster here with fast=True") == hints

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 from unittest import mock
@@ -13,6 +14,7 @@ import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from support.platforms import is_older
+from video_features._utils import capture_lock
 from video_features.runtimes.cuda_graphs import MAX_GRAPHS, CudaGraphRunner, capture_cuda_graph
 
 BATCH = [torch.arange(6.0).reshape(2, 3), torch.ones(2)]
@@ -76,6 +78,17 @@ def test_kernels_are_replayed_where_launching_takes_longer(launching: float, com
         found, logits = graphs.run("forward", device.model, [BATCH[0] * factor, BATCH[1]])
         assert torch.equal(found, BATCH[0] * factor * 2 + 1) and logits is None
     assert (device.passes, device.replays) == ((2, 4) if replays else (5, 0)), "one replay is compared"
+
+
+def test_no_capture_while_another_thread_uses_the_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(capture_lock, "MAX_WAIT_SECONDS", 0)
+    device = Device(0.2, 0.0)
+    graphs = CudaGraphRunner(device.capture, device.synchronize)
+    with ThreadPoolExecutor(1) as inference, capture_lock.gpu_work():  # as a user's `compute` that calls an extractor
+        for _ in range(3):
+            found, _ = inference.submit(graphs.run, "forward", device.model, BATCH).result()
+            assert torch.equal(found, BATCH[0] * 2 + 1)
+    assert not device.graphs and graphs.failure == "another thread is using the GPU"
 
 
 def test_one_long_wait_does_not_rule_out_a_graph() -> None:

@@ -8,7 +8,9 @@ import os
 import re
 import subprocess
 import sys
+import wave
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import wraps
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,17 +22,20 @@ import pytest
 import torch
 from torch import nn
 
+import video_features
 from support import cuda_stub
 from support.cuda_stub import Counters, get_own_counters
 from support.media.media_files import write_video
 from video_features import load
 from video_features._utils.process import mark_as_own_process
 from video_features.extraction import WithHead
+from video_features.extraction.inference import model_host
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.cuda_graphs import capture_cuda_graph
 from video_features.runtimes.devices import Device
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.runtimes.pytorch import TorchRuntime
+from video_features.weights.resolve import Weights, resolve_weights
 
 MISSING = cuda_stub.find_missing_requirement()
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
@@ -40,8 +45,8 @@ GIB = 2**30
 WSL = {"wsl": 1, "mib": 8 * 1024, "spill_mib": 32 * 1024}
 ROW = np.zeros(4, np.float32)
 CALL_TEST = """
-import json, runpy, sys
-runpy.run_path(sys.argv[1])[sys.argv[2]].__wrapped__(**json.loads(sys.argv[3]))
+import inspect, json, runpy, sys
+inspect.unwrap(runpy.run_path(sys.argv[1])[sys.argv[2]])(**json.loads(sys.argv[3]))
 """
 
 
@@ -166,6 +171,110 @@ def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: d
     assert ("system RAM" in output) == ("wsl" in machine)
 
 
+# {feature: settings, and the format that `fast` uses on a T4 and on an A100}
+ORIGINAL_MODELS = {
+    "clip": ({}, "fp16", "fp16"),
+    "i3d": ({"stack_size": 10, "flow_type": "pwc"}, "fp32", "tf32"),
+    "pwc": ({}, "fp32", "tf32"),
+    "r21d": ({"stack_size": 4}, "fp32", "tf32"),
+    "raft": ({"num_flow_updates": 1}, "fp32", "tf32"),
+    "resnet": ({}, "fp16", "fp16"),
+    "s3d": ({"stack_size": 13}, "fp32", "tf32"),
+    "timm": ({"model": "tf_efficientnet_lite0"}, "fp16", "fp16"),
+    "vggish": ({}, "fp32", "tf32"),
+}
+SYNTHETIC_CHECKPOINTS = {
+    "ViT-B/32": ("clip", "clip_ViT-B_32"),
+    "i3d_rgb": ("i3d", "i3d_rgb"),
+    "i3d_flow": ("i3d", "i3d_flow"),
+    "pwc_net_sintel": ("pwc", "pwc"),
+    "r2plus1d_18_16_kinetics": ("r21d", "r2plus1d_18_16_kinetics"),
+    "raft sintel": ("raft", "raft"),
+    "resnet50": ("resnet", "resnet50"),
+    "s3d": ("s3d", "s3d"),
+    "vggish": ("vggish", "vggish"),
+}
+
+
+@pytest.mark.parametrize("capability", [75, 80], ids=["T4", "A100"])
+def test_precision_of_the_original_models(capability: int, synthetic_checkpoint: Any, tmp_path: Path) -> None:
+    checkpoints = {model: str(synthetic_checkpoint(*name)) for model, name in SYNTHETIC_CHECKPOINTS.items()}
+    audio = tmp_path / "silence.wav"
+    with wave.open(str(audio), "wb") as file:
+        file.setparams((1, 2, 16_000, 0, "NONE", ""))
+        file.writeframes(bytes(32_000))
+    on_stub(capability=capability)(check_precisions)(checkpoints=checkpoints, audio=str(audio))
+
+
+def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
+    """Extract with each model in each mode, and observe the formats in which its convolutions run."""
+    is_a100 = torch.cuda.get_device_capability() == (8, 0)
+    observed = set()
+
+    def observe(module: nn.Module, inputs: Any, output: Any) -> None:
+        if isinstance(module, nn.Conv2d | nn.Conv3d) and output.is_cuda:
+            full = "tf32" if torch.backends.cudnn.allow_tf32 else "fp32"
+            observed.add({torch.float32: full, torch.float16: "fp16"}[output.dtype])
+
+    def download(weights: Weights, *, model: str, **options: Any) -> Any:
+        return resolve_weights(weights if weights.path else Weights(path=checkpoints[model]), model=model, **options)
+
+    nn.modules.module.register_module_forward_hook(observe)
+    model_host.resolve_weights = download
+    for feature, (settings, on_t4, on_a100) in ORIGINAL_MODELS.items():
+        fast_format = on_a100 if is_a100 else on_t4
+        for mode, expected in [({}, "fp32"), ({"runtime": "torch"}, "fp32"), ({"fast": True}, fast_format)]:
+            observed.clear()
+            captures = get_own_counters().captures
+            extractor = load(feature, device="cuda", **settings, **mode)
+            frames = np.zeros((settings.get("stack_size", 3) + 1, 128, 128, 3), np.uint8)
+            features = extractor.extract(audio) if feature == "vggish" else extractor.extract(frames, source_fps=25)
+            recorded = features.record["settings"]
+            assert observed == {expected} == {"tf32" if recorded["tf32"] else recorded["precision"]}, (feature, mode)
+            assert "fast" in mode or get_own_counters().captures == captures
+    assert get_own_counters().captures and not get_own_counters().illegal
+
+
+def extract_with_lite0(num_frames: int, **settings: Any) -> Any:
+    videos = {"a": np.zeros((num_frames, 32, 32, 3), np.uint8)}
+    (outcome,) = video_features.extract(videos, "tf_efficientnet_lite0", source_fps=1, device="cuda", **settings)
+    return outcome
+
+
+@on_stub(capability=80)
+def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
+    assert extract_with_lite0(1).status == "done"
+    # Resizing on the GPU, the copy stream, the asynchronous copy to the host, and graphs
+    for function in ("Tensor.addcmul_", "Tensor.record_stream", "cuda.Event.synchronize", "cuda.CUDAGraph.replay"):
+        error = RuntimeError("CUDA error: unknown error")
+        effect = [None, *[error] * 9] if "Graph" in function else error  # the first replay only verifies a graph
+        with mock.patch(f"torch.{function}", side_effect=effect):
+            failed = extract_with_lite0(6, fast=True, batch_size=1)
+            assert failed.error == "RuntimeError" and 'use runtime="torch"' in failed.reason, function
+            assert extract_with_lite0(6, fast=True, batch_size=1, runtime="torch").status == "done"
+
+
+@on_stub()
+def test_other_threads_leave_the_gpu_alone_during_a_capture() -> None:
+    runtime = TorchRuntime(WithHead(nn.Linear(4, 4), None), Placement(GPU, cuda_graphs=True))
+    runtime.graphs.min_launch_fraction = 0
+    other = load("tf_efficientnet_lite0", device="cuda")
+    extractions, launches = [], []
+
+    def start_other(*_: Any) -> None:
+        if torch.cuda.is_current_stream_capturing():
+            before = get_own_counters().kernels
+            extractions.append(thread.submit(other.extract, np.zeros((2, 32, 32, 3), np.uint8), source_fps=1))
+            wait(extractions, timeout=0.5)
+            launches.append(get_own_counters().kernels - before)
+
+    runtime.model.register_forward_hook(start_other)
+    with ThreadPoolExecutor(1) as thread:
+        for _ in range(2):
+            runtime.forward([ROW])
+    assert launches == [0] and len(extractions[0].result()) == 2
+
+
 class LargeActivations(nn.Module):
     def __init__(self, bytes_per_input: int) -> None:
         super().__init__()
@@ -237,7 +346,7 @@ def test_allocator_options_of_the_user_win() -> None:
 
 @on_stub()
 def test_graphs_follow_the_shapes_in_bounded_memory() -> None:
-    runtime = TorchRuntime(WithHead(nn.Linear(4, 4), None), Placement(GPU))
+    runtime = TorchRuntime(WithHead(nn.Linear(4, 4), None), Placement(GPU, cuda_graphs=True))
     runtime.graphs.min_launch_fraction = 0
     reserved = []
     for size in range(1, 101):

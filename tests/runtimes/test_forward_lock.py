@@ -59,7 +59,7 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
     monkeypatch.setattr(
         device_transform, "stack_on_device", needing_memory("preparing", device_transform.stack_on_device)
     )
-    monkeypatch.setattr(pytorch, "stack_on_device", needing_memory("copying", pytorch.stack_on_device))
+    monkeypatch.setattr(TorchRuntime, "_stack", needing_memory("copying", TorchRuntime._stack))
     colour.change_stream(
         monkeypatch,
         preprocess=ImageTransform(keeps_levels=True),
@@ -67,7 +67,7 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
         build_network=lambda path: WithHead(nn.Identity(), head=None),
         row_shape=(3,),
     )
-    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).load_on(CPU)
+    extractor = colour.build(colour.Settings(), predict=False).load_on(CPU)
     frames = np.arange(9, dtype=np.uint8).reshape(3, 1, 1, 3)
     with ThreadPoolExecutor(1) as thread:
         other = thread.submit(make_runtime(greedy).forward, ROWS)
@@ -78,14 +78,15 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
 
 @pytest.mark.parametrize("is_thread_safe", [True, False])
 @pytest.mark.parametrize(
-    ("method", "step"), [("forward", "stack_on_device"), ("encode", "stack_on_device"), ("forward", "_as_array")]
+    ("method", "step"), [("forward", "_stack"), ("encode", "_stack"), ("forward", "_copy_to_host")]
 )
 def test_other_passes_may_run_during_a_copy_unless_that_aborts_the_process(
     method: str, step: str, is_thread_safe: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert "mps" in set(pytorch.NOT_THREAD_SAFE) - set(pytorch.PREPROCESSING_DEVICES)
     monkeypatch.setattr(pytorch, "NOT_THREAD_SAFE", [] if is_thread_safe else ["cpu"])
-    runtime, copy, were_free = make_runtime(torch.neg), getattr(pytorch, step), []
+    runtime = make_runtime(torch.neg)
+    copy, were_free = getattr(runtime, step), []
     runtime.model.encode = torch.neg
 
     def is_free() -> bool:
@@ -95,7 +96,7 @@ def test_other_passes_may_run_during_a_copy_unless_that_aborts_the_process(
 
     with ThreadPoolExecutor(1) as other:
         monkeypatch.setattr(
-            pytorch, step, lambda *given: were_free.append(other.submit(is_free).result()) or copy(*given)
+            runtime, step, lambda *given: were_free.append(other.submit(is_free).result()) or copy(*given)
         )
         getattr(runtime, method)(ROWS)
     assert were_free == [is_thread_safe]

@@ -23,8 +23,8 @@ from ..errors import (
     SettingsError,
     UnexpectedError,
     VideoFeaturesError,
+    error_message,
     escape_unprintable,
-    format_exception,
     iter_causes,
     redact_urls,
 )
@@ -95,7 +95,7 @@ def _choose_exit_status(error: Exception) -> int:
 def _print_error(error: Exception, *, as_json: bool) -> None:
     log_traceback(log, "The command failed", error)
     if not isinstance(error, VideoFeaturesError):
-        error = UnexpectedError(f"unexpected {format_exception(error)}")
+        error = UnexpectedError(Message("unexpected {}", error_message(error)))
     hides_traceback = isinstance(error, UnexpectedError) and not is_verbose()
     message = to_message(error, hints=[TRACEBACK_HINT] if hides_traceback else [])
     if as_json:

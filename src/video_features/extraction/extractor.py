@@ -257,15 +257,20 @@ class Extractor:
     def load_on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails.
 
-        If MPS was chosen by default, and the models fail there or give other results, this warns and uses the CPU.
+        On MPS, the models are first compared with the CPU. If they fail there or give other results, this warns.
+        It then uses the CPU, unless the user has asked for MPS.
         """
-        # Only a provisional device (MPS chosen by default) is checked, and only if there is a model to run.
-        if not device.is_provisional or not self.all_streams():
+        if device.type != "mps" or not self.all_streams():
             return self._load_models(device)
         self.placement(device)  # raises for invalid settings, before the slow comparison with the CPU
         # The number of threads cannot change once the comparison has run a model, so set it first.
         use_all_cores()
         fault = self._find_device_fault(device)
+        if not device.is_provisional:
+            if fault is not None:
+                cause = f"{self.name} may give wrong values on {device} ({fault})"
+                log.warning(to_message(cause, hints=[Hint("use {device}", device="cpu")]))
+            return self._load_models(device)
         if fault is None:
             try:
                 return self._load_models(device)
@@ -274,7 +279,7 @@ class Extractor:
                     raise
                 fault = one_line_message(error)
         cause = f"{self.name} runs on the CPU, because it did not work on {device} ({fault})"
-        log.warning(to_message(cause, hints=[Hint("to skip this check, set {device}")]))
+        log.warning(to_message(cause, hints=[Hint("to use it anyway, set {device}", device=str(device))]))
         return self._load_models(CPU)
 
     def _find_device_fault(self, device: Device) -> str | None:
@@ -286,7 +291,7 @@ class Extractor:
         """Load the model of each stream onto the device, start warming the models up, and record their placement."""
         placement = self.placement(device)  # the device, the runtime and the precision
         if is_fast(self.settings):
-            log.info(Message("{}: {}", self.name, self.fast_choices.describe(device)))
+            log.info(Message("{}: {}", self.name, self.fast_choices.describe(placement)))
         if device.type != "cpu":
             use_all_cores()
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
@@ -326,10 +331,17 @@ class Extractor:
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""
         settings = self.settings
-        precision = settings.precision
+        placement = Placement(device, settings.runtime, settings.precision, settings.tf32)
         if is_fast(settings):
-            precision = self.fast_choices.select_for(device).get("precision", precision)
-        placement = Placement(device, settings.runtime, precision, settings.tf32)
+            chosen = self.fast_choices.select_for(device)
+            # FFmpeg allocates and frees GPU frames at any time, which is not allowed while a graph is captured.
+            uses_nvdec = isinstance(settings, VisualSettings) and settings.decoder == "nvdec"
+            placement = replace(
+                placement,
+                precision=chosen.get("precision", settings.precision),
+                tf32=chosen.get("tf32", settings.tf32),
+                cuda_graphs=device.type == "cuda" and settings.runtime == "auto" and not uses_nvdec,
+            )
         resolve_runtime(placement)
         return placement
 
@@ -563,6 +575,8 @@ class Extractor:
         placement = self._models.placement  # None until the models are loaded
         if placement is not None and "precision" in settings:
             settings["precision"] = placement.precision
+        if placement is not None and "tf32" in settings:
+            settings["tf32"] = placement.tf32
         for stream in self.streams:
             if stream.configuration:
                 settings["configuration"] = stream.configuration

@@ -26,8 +26,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
-from ..extraction.inference.fast_mode import FastChoices, select_replaceable
-from ..extraction.layers.selection import ModelStructure
+from ..extraction.inference.fast_mode import FP16_MODELS, FastChoices, select_formats, select_replaceable
+from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.pipelines.compute_thread import wait_for_previous_compute
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
@@ -202,9 +202,10 @@ class ModelFamily(ABC):
         adapt_legacy_constructor(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
-        if model.tolerates_bf16:  # bf16 depends on the device, so it is applied later, when the model is loaded
-            faster |= select_replaceable(settings, {"precision": "bf16"})
-        return model.create_extractor().changed(fast_choices=FastChoices(faster, model.tolerates_bf16))
+        extractor = model.create_extractor()
+        # The number format depends on the device, so it is applied later, when the model is loaded.
+        formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()))
+        return extractor.changed(fast_choices=FastChoices(faster, formats))
 
     def create_extractor(self) -> Extractor:
         """Create the extractor that runs the streams returned by `get_streams`."""
@@ -399,6 +400,20 @@ class VideoModel(ModelFamily):
             hint = "add `weights = Weights(path=…)` to its class, and load `self.checkpoint`"
             raise SettingsError(Message("{weights}: {} declares no checkpoint to replace", self.name), hints=[hint])
         return VideoExtractor(feature=self.name, settings=self.settings, streams=[], functions=self, weights=weights)
+
+
+def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> list[str]:
+    """Return the number formats in which a model gives practically the same results as in fp32."""
+    formats = ["bf16"] if model.tolerates_bf16 else []
+    is_built_in = type(model).__module__ == f"{__package__}.{model.name}"
+    if not is_built_in or not streams:
+        return formats
+    formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
+    is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)
+    selection = OutputSelection.from_settings(model.settings, redeclared=streams[0].vf_structure.redeclared)
+    if is_measured and not model.settings.weights and selection.is_default:
+        formats.append("fp16")
+    return formats
 
 
 def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) -> ModelFamily:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import product
 
 from .._utils.hints import can_follow
 from ..errors import OutputError
@@ -57,6 +58,7 @@ class Job:
         self.num_missing: int | None = None
         self.num_pruned: int = 0
         self._has_outcomes: bool = False
+        self._has_suggested_fast: bool = False
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
@@ -72,10 +74,25 @@ class Job:
                 self.prepared.new_folders.remove_if_empty()
             raise
 
+    def suggest_tensor_cores(self) -> None:
+        """Log a hint if `fast` would use tensor cores that this run leaves idle."""
+        gpus = [device for device in self.prepared.devices if device.type == "cuda"]
+        for extractor, gpu in product(self.prepared.decider.extractors, gpus):
+            if is_fast(extractor.settings) or extractor.settings.tf32:
+                continue
+            number_format = extractor.fast_choices.choose_format(gpu)
+            hint = Hint(
+                "{fast} uses this GPU's tensor cores ({}), with nearly the same results", number_format, fast=True
+            )
+            if number_format is not None and can_follow(hint):
+                log.info(Message("{} runs in fp32; {}", extractor.name, hint))
+                self._has_suggested_fast = True
+                return
+
     def suggest_fast(self) -> None:
         """Log a hint if `fast` would speed up this run, and the running command has that option."""
-        hint = Hint("runs faster here with {fast}, with practically the same results", fast=True)
-        if not can_follow(hint):
+        hint = Hint("may run faster here with {fast}, with practically the same results", fast=True)
+        if self._has_suggested_fast or not can_follow(hint):
             return
         for extractor in self.prepared.decider.extractors:
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self.prepared.devices)):

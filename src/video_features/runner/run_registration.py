@@ -60,16 +60,14 @@ def save_settings(prepared: PreparedRun) -> None:
     """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
     if prepared.run_log is None or prepared.run.retry_failed:
         return
-    settings_by_name, fast_values_by_name = {}, {}
+    settings_by_name, left_to_fast = {}, {}
     for extractor in prepared.decider.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
         settings_by_name[name] = settings
         if is_fast(settings):  # note which values `--fast` chose, so that they are left out of the saved config
-            fast_values_by_name[name] = extractor.fast_choices.values
+            left_to_fast[name] = extractor.fast_choices.setting_names
     try:
-        prepared.run_log.save_config(
-            ConfigSnapshot(prepared.run, settings_by_name, prepared.features, fast_values_by_name)
-        )
+        prepared.run_log.save_config(ConfigSnapshot(prepared.run, settings_by_name, prepared.features, left_to_fast))
     except WriteError as error:  # if nothing at all can be written, the outcomes report it
         log.warning("%s; the settings of this run are not saved", error)
 

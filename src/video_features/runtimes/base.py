@@ -61,12 +61,14 @@ class Placement:
         runtime: The `runtime` setting.
         precision: The `precision` setting.
         tf32: Whether a GPU may multiply in TF32, which has a 10-bit mantissa.
+        cuda_graphs: Whether recurring forward passes may be replayed as CUDA graphs.
     """
 
     device: Device
     runtime: Literal["auto", "torch", "compile", "openvino"] = "auto"
     precision: Precision = "fp32"
     tf32: bool = False
+    cuda_graphs: bool = False
 
 
 @legacy_fields({"build_network": "build_model"})

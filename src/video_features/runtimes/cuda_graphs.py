@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 
 import torch
 
+from .._utils.capture_lock import exclusive_capture
 from ..errors import one_line_message
 from .base import iter_leaves, map_leaves
 from .devices import is_out_of_memory
@@ -141,7 +142,8 @@ class CudaGraphRunner:
     def _try_capture(self, function: ForwardFunction, batch: Any, expected: Any) -> ForwardFunction | None:
         """Return a function that replays the pass, or None if capturing fails or does not give `expected`."""
         try:
-            replay = self._capture(function, batch)
+            with exclusive_capture():
+                replay = self._capture(function, batch)
             pairs = zip(iter_leaves(replay(batch)), iter_leaves(expected), strict=True)
             if all(_is_close(replayed, original) for replayed, original in pairs):
                 return replay
@@ -188,7 +190,7 @@ def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction
             # A warm-up pass, which capturing requires.
             function(inputs)
             torch.clear_autocast_cache()  # the casts of the weights must be part of the graph
-            # Thread-local, because other threads preprocess frames meanwhile.
+            # Thread-local, so that a thread of the host program, which we cannot pause, does not get an error.
             with torch.cuda.graph(graph, pool, side_stream, capture_error_mode="thread_local"):
                 result = function(inputs)
     except Exception:

@@ -1,4 +1,4 @@
-"""Warns when preprocessing, tokenization or inference falls back to PyTorch, and records this for `doctor`."""
+"""Reports that an optimization has failed: as a fallback to PyTorch, which `doctor` records, or in the error."""
 
 from __future__ import annotations
 
@@ -7,6 +7,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import wraps
 from typing import Any, ParamSpec, TypedDict
+
+from ..errors import VideoFeaturesError, attach_hint
+from ..messages import Hint
+from .devices import is_out_of_memory
 
 log = logging.getLogger(__name__)
 
@@ -54,6 +58,17 @@ def report_fallback(message: str) -> None:
     log.warning("%s", message)
     for messages in list(_recordings.values()):
         messages.append(message)
+
+
+@contextmanager
+def suggest_plain_pytorch() -> Iterator[None]:
+    """If the block fails, name the setting that turns off the GPU optimizations, which may be the cause."""
+    try:
+        yield
+    except Exception as error:
+        if not isinstance(error, VideoFeaturesError) and not is_out_of_memory(error):
+            attach_hint(error, Hint("to rule out the GPU optimizations, use {runtime}", runtime="torch"))
+        raise
 
 
 @contextmanager

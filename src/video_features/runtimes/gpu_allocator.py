@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from .._utils.log_once import log_once
+from .._utils.logs import log_and_ignore
 from .._utils.process import is_own_process
 from .devices import BYTES_PER_PROCESS, MIN_FREE_BYTES, Device, get_free_bytes, get_total_bytes, is_out_of_memory
 from .forward_lock import retry_on_oom
@@ -52,7 +53,8 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
         return  # an unusable GPU is reported when a model is loaded
     user_options = "".join(os.environ.get(name, "") for name in OPTION_VARIABLES)
     if not user_options:
-        _set_options(DEFAULT_OPTIONS)
+        with log_and_ignore((AttributeError, RuntimeError), log, "Keeping PyTorch's default allocator options"):
+            _set_options(DEFAULT_OPTIONS)
     if "per_process_memory_fraction" in user_options:  # the user has set a limit
         return
     if processes > 1:

@@ -30,7 +30,6 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 CONVERT_FIRST_VARIABLE = "VIDEO_FEATURES_CONVERT_FIRST"
-MIN_BF16_CAPABILITY = 80  # Ampere
 SPAWN_ADVICE = (
     'start the workers with "spawn": DataLoader(…, multiprocessing_context="spawn"), '
     'multiprocessing.get_context("spawn").Pool(), or for datasets, multiprocess.set_start_method("spawn")'
@@ -50,6 +49,7 @@ class ModelRunner:
         self.head = head
         self.device = placement.device
         self.precision = placement.precision
+        self.tf32 = placement.tf32
         self._spec, self._placement = spec, placement
         self._pid = os.getpid()
         # One lock per process ID, because a lock that is inherited through a fork may be held forever.
@@ -283,11 +283,16 @@ def describe_runtime(placement: Placement) -> str:
     return {"torch": "PyTorch", "compile": "torch.compile", "openvino": "OpenVINO"}[resolve_runtime(placement)]
 
 
-def has_native_bf16(device: Device) -> bool:
-    """Return whether a device is known to have bf16 instructions. On a CPU, the check requires OpenVINO."""
+def list_native_formats(device: Device) -> tuple[str, ...]:
+    """Return which of fp16, bf16 and tf32 a device is known to have hardware for."""
     if device.type == "cuda":
         gpus, index = query_gpus(), device.index or 0
-        return index < len(gpus) and gpus[index].capability >= MIN_BF16_CAPABILITY
+        return gpus[index].tensor_core_formats if index < len(gpus) else ()
+    return ("bf16",) if has_native_bf16(device) else ()
+
+
+def has_native_bf16(device: Device) -> bool:
+    """Return whether a device is a CPU with bf16 instructions. The check requires OpenVINO."""
     if device.type != "cpu" or not has_openvino() or is_openvino_inherited():
         return False
     from .openvino import cpu_capabilities

@@ -20,6 +20,9 @@ log = logging.getLogger(__name__)
 
 COMPUTE_MODE, CAPABILITY_MAJOR, CAPABILITY_MINOR = 20, 75, 76  # CUdevice_attribute in cuda.h
 PROHIBITED, EXCLUSIVE_PROCESS = 2, 3  # CUcomputemode
+VOLTA, AMPERE = 70, 80  # compute capabilities
+# The chips TU116 and TU117 have the compute capability of a T4, but no tensor cores.
+WITHOUT_TENSOR_CORES = re.compile(r"\b(GTX 16\d\d|MX\d{3}|T\d{3,4})\b")
 # PyTorch builds as (uv's `--torch-backend`, the driver's minimum CUDA version, compute capabilities), newest first.
 TORCH_BUILDS = (
     ("cu132", (13, 0), range(75, 130)),
@@ -44,6 +47,14 @@ class NvidiaGpu:
     compute_mode: int
     driver_cuda: tuple[int, int]
     uuid: UUID | None = None
+
+    @property
+    def tensor_core_formats(self) -> tuple[str, ...]:
+        if self.capability >= AMPERE:
+            return ("fp16", "bf16", "tf32")
+        if self.capability >= VOLTA and not WITHOUT_TENSOR_CORES.search(self.name):
+            return ("fp16",)
+        return ()
 
 
 class _NvmlMemory(ctypes.Structure):

@@ -13,11 +13,13 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from .._utils.capture_lock import gpu_work
 from ..errors import one_line_message
 from ..settings.feature_settings import PRECISIONS
 from .base import Array, Placement, Session, stack_arrays, stack_inputs
 from .cuda_graphs import CudaGraphRunner, wait_for_gpu
 from .devices import is_out_of_memory
+from .fallbacks import suggest_plain_pytorch
 from .forward_lock import exclusive_forward, retry_on_oom
 from .gpu_allocator import configure_allocator, retry_with_spilling
 from .thread_pools import limit_torch_threads
@@ -40,6 +42,8 @@ class TorchRuntime:
     Half precision uses autocast, which casts weights and activations in every call. That slows down a model whose time
     goes into launching kernels. If such a model is accurate without autocast, it sets `runs_in_pure_fp16`, and its
     weights are cast only once.
+
+    On CUDA, `runtime=torch` turns off preprocessing on the GPU, asynchronous copies and the channels-last layout.
     """
 
     pads = False
@@ -49,36 +53,43 @@ class TorchRuntime:
     def __init__(self, model: nn.Module, placement: Placement) -> None:
         self._placement = placement
         self._device = torch.device(str(placement.device))
-        self.preprocessing_device = self._device if self._device.type in PREPROCESSING_DEVICES else None
+        is_plain = placement.runtime == "torch"
+        can_preprocess = self._device.type in PREPROCESSING_DEVICES and not is_plain
+        self.preprocessing_device = self._device if can_preprocess else None
+        self._is_optimized = self._device.type == "cuda" and not is_plain
+        self._explain_errors = suggest_plain_pytorch if self._is_optimized else nullcontext
         self._device_lock = exclusive_forward if self._device.type in NOT_THREAD_SAFE else nullcontext
         self._uses_autocast = placement.precision != "fp32"
         if placement.precision == "fp16" and getattr(model, "runs_in_pure_fp16", False):
             model.half()
             self._uses_autocast = False
         configure_allocator(placement.device)
+        if self._device.type == "mps":
+            # Before PyTorch 2.14, MPS ignores the strides of a convolution's weights, which a checkpoint can set:
+            # https://github.com/pytorch/pytorch/issues/192212
+            make_contiguous(model)
+        # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
+        self._is_channels_last = self._is_optimized and (placement.precision != "fp32" or placement.tf32)
         with self._device_lock():
             self.model = retry_with_spilling(lambda: model.eval().to(self._device))
-        # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
-        self._is_channels_last = placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32)
         if self._is_channels_last:
             to_channels_last(self.model)
-        # An explicit `runtime=torch` means plain PyTorch, without CUDA graphs.
-        self.graphs = CudaGraphRunner() if placement.device.type == "cuda" and placement.runtime == "auto" else None
+        self.graphs = CudaGraphRunner() if placement.cuda_graphs else None
         self.name = f"torch {torch.__version__} {placement.precision} on {placement.device}"
 
     def prepare(self, size: int) -> None:
         """Do nothing: PyTorch accepts any batch size."""
 
     def forward(self, rows: Sequence[Any]) -> tuple[Array, Array | None]:
-        with self._device_lock():
+        with self._device_lock(), self._explain_errors():
             features, logits = self._run("forward", rows)
-            with timed("network"):  # a GPU computes asynchronously: the copy waits for the result
+            with timed("network"), gpu_work():  # a GPU computes asynchronously: the copy waits for the result
                 keeps_float64 = getattr(self.model, "keeps_float64", False)  # see `PackedOutputs`
-                values = copy_to_host(features) if keeps_float64 else _as_array(features)
-                return values, None if logits is None else _as_array(logits)
+                values = self._copy_to_host(features if keeps_float64 else features.float())
+                return values, None if logits is None else self._copy_to_host(logits.float())
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
-        with self._device_lock():
+        with self._device_lock(), self._explain_errors():
             output = self._run("encode", items)
         tensors = [output] if isinstance(output, Tensor) else output
         num_bytes = sum(tensor.untyped_storage().nbytes() for tensor in tensors if tensor.device.type == "cpu")
@@ -88,8 +99,8 @@ class TorchRuntime:
     @contextmanager
     def session(self) -> Iterator[Session]:
         """Open a session without CUDA graphs, which would copy all inputs, such as a key-value cache, in each call."""
-        with self._forward_context():
-            yield _TorchSession(self._device, self._call_model)
+        with self._forward_context(), self._explain_errors():
+            yield _TorchSession(self._call_model, self._stack, self._copy_to_host)
 
     @contextmanager
     def lend_model(self) -> Iterator[nn.Module]:
@@ -105,9 +116,16 @@ class TorchRuntime:
                     to_channels_last(self.model)
                     self._is_channels_last = True
 
+    def _stack(self, arrays: Sequence[Any]) -> Tensor:
+        with gpu_work():
+            return stack_on_device(self._device, arrays, uses_copy_stream=self._is_optimized)
+
+    def _copy_to_host(self, tensor: Tensor) -> Array:
+        return copy_to_host(tensor) if self._is_optimized else tensor.cpu().numpy()
+
     def _run(self, method: str, inputs: Sequence[Any]) -> Any:
         # Copy the inputs to the device before taking the lock, so that the copy overlaps with another thread's pass.
-        batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))
+        batch = retry_on_oom(lambda: stack_inputs(inputs, self._stack))
         with exclusive_forward():
             try:
                 return self._run_batch(method, batch)
@@ -120,9 +138,7 @@ class TorchRuntime:
 
     def _undo_channels_last(self) -> None:
         self._is_channels_last = False
-        for parameter in self.model.parameters():
-            if parameter.dim() in CHANNELS_LAST_FORMATS:
-                parameter.data = parameter.data.clone(memory_format=torch.contiguous_format)
+        make_contiguous(self.model)
         if self.graphs is not None:
             self.graphs = CudaGraphRunner()  # captured graphs refer to the old weights
 
@@ -146,30 +162,32 @@ class TorchRuntime:
 
 
 class _TorchSession:
-    def __init__(self, device: torch.device, call_model: Callable[[str, Any], Any]) -> None:
-        self._device = device
+    def __init__(
+        self,
+        call_model: Callable[[str, Any], Any],
+        stack: Callable[[Sequence[Any]], Tensor],
+        to_host: Callable[[Tensor], Array],
+    ) -> None:
         self._call_model = call_model
+        self._stack = stack
+        self._to_host = to_host
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
-        batch = [leaf if isinstance(leaf, Tensor) else stack_on_device(self._device, [leaf])[0] for leaf in inputs]
+        batch = [leaf if isinstance(leaf, Tensor) else self._stack([leaf])[0] for leaf in inputs]
         return list(self._call_model(method, batch))
 
     def zeros(self, shape: Sequence[int], like: Any) -> Any:
         return like.new_zeros(shape)
 
     def to_numpy(self, output: Any) -> Array:
-        return _as_array(output)
-
-
-def _as_array(tensor: Tensor) -> Array:
-    return copy_to_host(tensor.float())
+        return self._to_host(output.float())
 
 
 def copy_to_host(tensor: Tensor) -> Array:
     """Return a tensor as a NumPy array. Unlike `Tensor.cpu`, this sleeps instead of busy-waiting for the GPU."""
     if tensor.device.type != "cuda":
         return tensor.cpu().numpy()
-    with torch.cuda.device(tensor.device):
+    with gpu_work(), torch.cuda.device(tensor.device):
         # Queue the copy before waiting. Otherwise, another thread could queue its next pass ahead of the copy.
         pinned = tensor.to("cpu", non_blocking=True)
         wait_for_gpu()
@@ -234,6 +252,14 @@ def to_channels_last(model: nn.Module) -> nn.Module:
     return model
 
 
+def make_contiguous(model: nn.Module) -> None:
+    """Give all weights PyTorch's default layout."""
+    for parameter in model.parameters():
+        # A 1 × 1 kernel counts as contiguous in both layouts, but its strides still select one.
+        if parameter.dim() in CHANNELS_LAST_FORMATS or not parameter.is_contiguous():
+            parameter.data = parameter.data.clone(memory_format=torch.contiguous_format)
+
+
 class CompiledTorchRuntime(TorchRuntime):
     """A `Runtime` that uses torch.compile. If compilation fails, it warns and runs the model uncompiled."""
 
@@ -263,7 +289,7 @@ class CompiledTorchRuntime(TorchRuntime):
             return result
 
 
-def stack_on_device(device: torch.device, arrays: Sequence[Any]) -> Tensor:
+def stack_on_device(device: torch.device, arrays: Sequence[Any], *, uses_copy_stream: bool = True) -> Tensor:
     """Stack arrays or tensors of one shape on a device: n of (…) → (n, …).
 
     On NVIDIA GPUs, a separate CUDA stream overlaps the copy with computation:
@@ -273,7 +299,7 @@ def stack_on_device(device: torch.device, arrays: Sequence[Any]) -> Tensor:
     """
     if any(isinstance(array, Tensor) for array in arrays):
         return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
-    if device.type != "cuda":
+    if device.type != "cuda" or not uses_copy_stream:
         return torch.from_numpy(np.require(stack_arrays(arrays), requirements=["C", "W"])).to(device)
     # Without selecting the device, leaving the stream would also allocate memory on the first GPU.
     with torch.cuda.device(device), torch.cuda.stream(_get_copy_stream(device)):

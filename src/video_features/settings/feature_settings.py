@@ -122,16 +122,16 @@ class FeatureSettings:
     )
     fast: bool = setting(
         False,
-        "Use the fastest settings that give practically the same results: bf16 if the device supports it and the "
-        "model stays accurate (cosine similarity of at least 0.999), and longer windows for shot detection. Frame "
-        "sampling is unchanged.",
+        "Use the fastest settings that give practically the same results: fp16, bf16 or TF32 where the device "
+        "supports it and the model stays accurate, CUDA graphs, and longer windows for shot detection. Frame sampling "
+        "is unchanged.",
         group=Group.SPEED,
         changes_values=False,
     )
     runtime: Literal["auto", "torch", "compile", "openvino"] = setting(
         "auto",
         "Inference runtime: torch, compile (torch.compile) or openvino. auto selects OpenVINO on a CPU if it is "
-        "installed, and PyTorch otherwise.",
+        "installed, and PyTorch otherwise. torch is plain PyTorch, without our GPU optimizations.",
         group=Group.SPEED,
         changes_values=False,
     )

@@ -202,7 +202,7 @@ def test_small_frames_are_preprocessed_in_larger_chunks(
         build_network=lambda path: WithHead(torch.nn.Flatten(), head=None),
         row_shape=(3,),
     )
-    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).load_on(Device("cpu"))
+    extractor = colour.build(colour.Settings(), predict=False).load_on(Device("cpu"))
     colors = np.arange(70 * 3, dtype=np.uint8).reshape(70, 3)
     with mock.patch.object(device_transform, "stack_on_device", wraps=pytorch.stack_on_device) as upload:
         features = extractor.extract(np.broadcast_to(colors[:, None, None], (70, *size, 3)), source_fps=1)

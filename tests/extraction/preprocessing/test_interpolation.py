@@ -76,7 +76,7 @@ def test_with_box_padding_size_and_crops(
     square = np.pad(NOISE[3:23, 5:35], [(5, 5), (0, 0), (0, 0)])
     crops = five_crop(torch.tensor(resize_with_library(square, (12, 12), name)), [8, 8])
     settings: dict[str, Any] = {"box": "5,3,30,20", "pad_to_square": True, "resize": 12, "crops": 5}
-    extractor = load(Resized, device="cpu", runtime="torch", interpolation=name, **settings)
+    extractor = load(Resized, device="cpu", interpolation=name, **settings)
     features = extractor.extract(NOISE[None, :40, :50], source_fps=1)
     np.testing.assert_allclose(features.embeddings[0], torch.stack(crops).flatten(1) / 127.5 - 1, atol=1e-4)
     assert features.record["settings"]["interpolation"] == name

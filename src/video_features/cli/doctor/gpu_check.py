@@ -13,6 +13,9 @@ import numpy as np
 from ...extraction import Extractor, Stream
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.probing.device_check import measure_difference
+from ...extraction.stream import copy_with
+from ...runtimes.devices import Device
+from ...settings import VisualSettings
 from .observed_run import ObservedRun, SessionCall, observe_run
 
 if TYPE_CHECKING:
@@ -43,18 +46,32 @@ class Difference:
 def capture_graphs(extractor: Extractor, clip: Path) -> None:
     """Run the extractor on a clip until its forward passes have been captured as CUDA graphs.
 
-    Graphs are forced even if they are no faster for this clip, because other videos or batch sizes may use them.
+    Only `fast` uses graphs. They are forced here, so that they can be compared with the CPU in fp32.
     """
-    runners = [_get_graphs(extractor.vf_get_host(stream)) for stream in extractor.all_streams()]
-    graph_runners = [graphs for graphs in runners if graphs is not None]
-    if not graph_runners:
-        return
-    for graphs in graph_runners:
-        graphs.min_launch_fraction = 0  # capture regardless of the expected speedup
+    from ...runtimes.cuda_graphs import CudaGraphRunner
+    from ...runtimes.pytorch import TorchRuntime
+
+    graph_runners = []
+    for stream in extractor.all_streams():
+        host = extractor.vf_get_host(stream)
+        runtime = host.runner.runtime
+        if isinstance(runtime, TorchRuntime) and not host.needs_plain_pytorch:
+            runtime.graphs = CudaGraphRunner()
+            runtime.graphs.min_launch_fraction = 0  # other videos or batch sizes may gain, even if this clip does not
+            graph_runners.append(runtime.graphs)
     for _ in range(WARM_UP_RUNS):
         observe_run(extractor, clip)
     for graphs in graph_runners:
         graphs.num_replays = 0  # the report must not count the warm-up runs
+
+
+def with_gpu_decoding(extractor: Extractor, device: Device) -> Extractor:
+    """Return an extractor that shares the loaded models, and decodes its frames, if any, with NVDEC."""
+    if not isinstance(extractor.settings, VisualSettings):
+        return extractor
+    copy = extractor.changed(settings=copy_with(extractor.settings, {"decoder": "nvdec"}))
+    copy.vf_borrow_models(extractor)
+    return copy.load_on(device)
 
 
 def compare_runs(
@@ -80,7 +97,7 @@ def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     return [
         f"GPU decoding: {_describe_decoding(extractor, run)}",
         *(f"GPU preprocessing for {host.stream.model}: {_describe_preprocessing(host)}" for host in hosts),
-        *(f"CUDA graphs for {host.stream.model}: {_describe_graphs(host)}" for host in hosts),
+        *(f"CUDA graphs for {host.stream.model} (only with --fast): {_describe_graphs(host)}" for host in hosts),
     ]
 
 

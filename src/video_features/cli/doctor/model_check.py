@@ -20,9 +20,9 @@ from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_t
 from ...models import registry
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
-from ...settings import SettingsError, VisualSettings
+from ...settings import SettingsError
 from ...settings.parsing import get_model_name, get_model_setting
-from .gpu_check import capture_graphs, compare_runs, describe_fast_path
+from .gpu_check import capture_graphs, compare_runs, describe_fast_path, with_gpu_decoding
 from .observed_run import ObservedRun, observe_run
 
 FPS = 25
@@ -49,11 +49,8 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
     settings: dict[str, Any] = _resolve_model_option(feature, options)
     device = choose_device(settings.pop("device", None))
-    fast_settings = dict(settings)
-    if device.type == "cuda" and issubclass(registry.family(feature).Settings, VisualSettings):
-        fast_settings["decoder"] = "nvdec"
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
-        extractor = load(feature, device=str(device), **fast_settings)
+        extractor = load(feature, device=str(device), **settings)
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, extractor.vf_output_spec.choose_test_seconds(FPS))
         # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
@@ -78,6 +75,7 @@ def _check_gpu(
         warm_up_clip = clip.with_name("warm_up.mp4")
         _write_clip(warm_up_clip, extractor.vf_output_spec.choose_test_seconds(FPS), speed=3)
         capture_graphs(extractor, warm_up_clip)
+        extractor = with_gpu_decoding(extractor, device)  # NVDEC must not run during a capture
     run = observe_run(extractor, clip)
     differences = compare_runs(extractor.streams, run, observe_run(reference, clip), tolerances)
     report = ModelReport(_describe_run(extractor, run), [difference.describe() for difference in differences])

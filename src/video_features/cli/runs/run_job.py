@@ -47,6 +47,7 @@ def run_and_report(
     began = time.monotonic()
     # Creating the job prints the first line of output. Do it before the slow imports, so that the line appears quickly.
     job = Job(request, checks_paths=True)
+    job.suggest_tensor_cores()
     from tqdm import tqdm
     from tqdm.contrib.logging import logging_redirect_tqdm
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from ..._utils.capture_lock import gpu_work
 from ...errors import MediaError
 from ...media import Frame
 from ...messages import Hint, Message, either
@@ -76,7 +77,7 @@ class PreprocessingChunk:
         """
         device_transform = None if self._host is None else self._host.device_transform
         try:
-            with timed("preprocessing"):
+            with gpu_work(), timed("preprocessing"):
                 if device_transform is not None:
                     results: list[Any] = device_transform(items)  # type: ignore[arg-type]  # they are frames
                 else:  # free each frame as soon as it is preprocessed
@@ -327,7 +328,7 @@ def _run_passes(
         crops += [(items, index) for index in range(stream.crops)]
     passes = []
     for start in range(0, len(crops), size):
-        with _hint_numpy_inputs(f"collate of {stream.key}"):
+        with gpu_work(), _hint_numpy_inputs(f"collate of {stream.key}"):
             inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
         passes.append(forward(inputs, size))
         del inputs  # free these clips before the next clips are built

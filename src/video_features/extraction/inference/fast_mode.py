@@ -1,31 +1,53 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
 A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
-examples, see `models/shots` and `models/hf_image.py`. `ModelFamily.build` applies `fast_settings`, and
-`Extractor.placement` applies the precision.
+examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32, and those in `FP16_MODELS` may
+use fp16. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the number format.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ...messages import Message, Setting, join_messages
+from ...runtimes.base import Placement
 from ...runtimes.devices import Device
-from ...runtimes.model_runner import has_native_bf16
+from ...runtimes.model_runner import list_native_formats
 from ...settings.feature_settings import FastFlag, FeatureSettings
+
+# {number format: the settings that select it}, the preferred format first. fp16 is more accurate than bf16.
+FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
+    "fp16": {"precision": "fp16"},
+    "bf16": {"precision": "bf16"},
+    "tf32": {"tf32": True},
+}
+# {feature: models whose published weights stay accurate in fp16, and far from overflowing}. benchmarks/fast.py measures
+# both. The result does not carry over to other weights of the same architecture.
+FP16_MODELS = {
+    "clip": ("ViT-B/32",),
+}
+
+
+def _is_replaceable(settings: FeatureSettings, name: str) -> bool:
+    """Return whether a setting has its default, and was not given by the user."""
+    given = settings.fast.given if isinstance(settings.fast, FastFlag) else ()
+    return name not in given and bool(getattr(settings, name) == settings.__dataclass_fields__[name].default)
 
 
 def select_replaceable(settings: FeatureSettings, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the entries of `values` whose setting has its default, and was not given by the user."""
-    given = settings.fast.given if isinstance(settings.fast, FastFlag) else ()
-    fields = settings.__dataclass_fields__
-    return {
-        name: value
-        for name, value in values.items()
-        if name not in given and getattr(settings, name) == fields[name].default
-    }
+    """Return the entries of `values` whose setting `fast` may change."""
+    return {name: value for name, value in values.items() if _is_replaceable(settings, name)}
+
+
+def select_formats(settings: FeatureSettings, tolerated: Collection[str]) -> tuple[str, ...]:
+    """Return the tolerated number formats that the user's settings leave to `fast`, the preferred format first."""
+    if not tolerated or not _is_replaceable(settings, "precision"):  # an explicit fp32 also rules out TF32
+        return ()
+    return tuple(
+        name for name, values in FORMAT_SETTINGS.items() if name in tolerated and select_replaceable(settings, values)
+    )
 
 
 @dataclass(frozen=True)
@@ -33,37 +55,51 @@ class FastChoices:
     """What `fast` changes for one extractor, or would change if it were on.
 
     Attributes:
-        values: The new value of each setting. `precision` applies only on a device that has bf16.
-        tolerates_bf16: Whether the model keeps its accuracy in bf16. This is independent of the chosen precision.
+        values: The new value of each setting that does not depend on the device.
+        formats: The number formats that the model may use. A device uses the first format that it has hardware for.
     """
 
     values: Mapping[str, Any] = field(default_factory=dict)
-    tolerates_bf16: bool = False
+    formats: tuple[str, ...] = ()
+
+    @property
+    def setting_names(self) -> list[str]:
+        """The settings that are changed on some device."""
+        return [*self.values, *(setting for name in self.formats for setting in FORMAT_SETTINGS[name])]
+
+    def without_half_precision(self) -> FastChoices:
+        return replace(self, formats=tuple(name for name in self.formats if name == "tf32"))
+
+    def choose_format(self, device: Device) -> str | None:
+        """Return the number format for a device, or None if the precision stays as it is."""
+        # Asking a CPU imports OpenVINO, and bf16 is the only format that a CPU may have.
+        if device.type == "cpu" and "bf16" not in self.formats:
+            return None
+        native = list_native_formats(device)
+        return next((name for name in self.formats if name in native), None)
 
     def select_for(self, device: Device) -> dict[str, Any]:
         """Return the values that apply on a device."""
-        values = dict(self.values)
-        if "precision" in values and not has_native_bf16(device):
-            del values["precision"]
-        return values
+        name = self.choose_format(device)
+        return dict(self.values) if name is None else {**self.values, **FORMAT_SETTINGS[name]}
 
-    def describe(self, device: Device) -> str:
-        values = self.select_for(device)
-        choices = join_messages(", ", (Setting(name, value) for name, value in values.items()))
-        text = Message("{fast} uses {}", choices) if choices else Message("{fast} changes nothing")
-        if not self.tolerates_bf16:
-            return Message("{}; the model is not known to keep its accuracy in bf16", text)
-        if "precision" not in self.values:
-            return Message("{}; the given precision is kept", text)
-        if "precision" not in values:
-            return Message("{}; the device has no bf16", text)
+    def describe(self, placement: Placement) -> str:
+        choices: list[object] = [Setting(name, value) for name, value in self.select_for(placement.device).items()]
+        if placement.cuda_graphs:
+            choices.append("CUDA graphs where they help")
+        text = Message("{fast} uses {}", join_messages(", ", choices)) if choices else Message("{fast} changes nothing")
+        if not self.formats:
+            return Message("{}; the precision was given, or the model is not known to be accurate in a lower one", text)
+        if self.choose_format(placement.device) is None:
+            return Message("{}; the device has no {}", text, " or ".join(self.formats))
         return text
 
     def find_replaced_defaults(self, settings: FeatureSettings, recorded: Mapping[str, Any]) -> dict[str, Any]:
         """For each setting in `recorded` that `fast` has changed, return the value that is recorded without `fast`."""
         defaults = {}
-        for name, value in self.values.items():
-            if recorded.get(name) == value:
-                setting = settings.__dataclass_fields__[name]
-                defaults[name] = setting.default if setting.metadata["is_recorded_by_default"] else None
+        for values in (self.values, *(FORMAT_SETTINGS[name] for name in self.formats)):
+            for name, value in values.items():
+                if recorded.get(name) == value:
+                    setting = settings.__dataclass_fields__[name]
+                    defaults[name] = setting.default if setting.metadata["is_recorded_by_default"] else None
         return defaults

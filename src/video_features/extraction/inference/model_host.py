@@ -12,12 +12,14 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.capture_lock import gpu_work
 from ...errors import WeightsError
 from ...media import Frame
 from ...media.timeline.windows import Window
 from ...outputs.provenance import IN_MEMORY_SOURCE
 from ...runtimes.base import ModelSpec, Placement, iter_leaves
 from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
+from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
@@ -115,12 +117,12 @@ class ModelHost:
         # Pending windows hold PyTorch's outputs of the model's `encode`, which OpenVINO could not use.
         if self.stream.encodes:
             return 0
-        if self._needs_plain_pytorch:  # the model is never converted
+        if self.needs_plain_pytorch:  # the model is never converted
             return 0
         return FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
 
     @property
-    def _needs_plain_pytorch(self) -> bool:
+    def needs_plain_pytorch(self) -> bool:
         probe = self.stream.vf_model_slot.probe
         return probe is not None and probe.needs_plain_pytorch
 
@@ -135,15 +137,19 @@ class ModelHost:
         stream = self.stream
         spec = self.describe_model(cache_key)
         zero_shot_head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
-        if self._needs_plain_pytorch:
+        if self.needs_plain_pytorch:
             if placement.runtime not in ("auto", "torch"):
                 log.warning("%s runs in plain PyTorch, as it may return integers or keep a state", stream.model)
-            placement = replace(placement, runtime="torch")
-        self.runner = ModelRunner(spec, placement, zero_shot_head)
-        device = getattr(self.runner.runtime, "preprocessing_device", None)
-        if device is not None:
-            self._choose_preprocessing(device)
+            # On a GPU, the default runtime without graphs already runs the model itself as it is.
+            keeps_runtime = placement.device.type == "cuda" and placement.runtime == "auto"
+            placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
+        with gpu_work():
+            self.runner = ModelRunner(spec, placement, zero_shot_head)
+            device = getattr(self.runner.runtime, "preprocessing_device", None)
+            if device is not None:
+                self._choose_preprocessing(device)
 
+    @suggest_plain_pytorch()
     def _choose_preprocessing(self, device: torch.device) -> None:
         """Preprocess on the device if that gives the same results, or else log why not."""
         from ..preprocessing.device_transform import DeviceTransform, matches_cpu

@@ -14,7 +14,6 @@ from ...errors import SettingsError
 from ...messages import LOGGED_BY_PARENT, Message
 from ...runtimes.base import Array
 from ..extractor import Extractor
-from ..inference.fast_mode import FastChoices
 from ..predictions.zero_shot import to_unit_length
 from ..probing.probe import BatchFactory, ModelProbe
 from ..probing.probe_result import Shape
@@ -46,9 +45,8 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
     if selection.is_default or (structure.selects_layers and not selection.modules):
         return extractor
     streams = [_select_in_stream(extractor, stream, selection, device) for stream in extractor.streams]
-    # bf16 is known to be accurate only for a model's final embedding, so the `fast` setting must not enable it here.
-    fast_values = {name: value for name, value in extractor.fast_choices.values.items() if name != "precision"}
-    return extractor.changed(streams=streams, fast_choices=FastChoices(fast_values))
+    # Half precision is known to be accurate only for a model's final embedding.
+    return extractor.changed(streams=streams, fast_choices=extractor.fast_choices.without_half_precision())
 
 
 def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> Stream:

@@ -25,6 +25,7 @@ from ...media import RGB, Frame
 from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601
 from ...media.source import YuvLayout, YuvPlanes
 from ...runtimes.devices import is_out_of_memory
+from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.gpu_allocator import retry_with_spilling
 from ...runtimes.pytorch import stack_on_device
 from .array_ops import crop_region
@@ -52,6 +53,7 @@ class DeviceTransform:
         self._transform = transform
         self._device = device
 
+    @suggest_plain_pytorch()
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
         use_yuv = retry_with_spilling(partial(matches_ffmpeg_colors, self._device))
         images = [(frame.planes() if use_yuv else None) or frame.rgb for frame in frames]

@@ -427,7 +427,7 @@ class ModelProbe(ABC, Generic[Details]):
         # Skip the batch check, because its extra passes could change the model's state.
         if not result.is_deterministic:
             return runner(inputs, size)
-        precisions = [result.precision, runner.precision, "tf32" if self._extractor.settings.tf32 else "fp32"]
+        precisions = [result.precision, runner.precision, "tf32" if runner.tf32 else "fp32"]
         tolerance = max(TOLERANCES[precision] for precision in precisions)
         return self._batch_check.run(runner, partial(self.outputs_agree, result.details, tolerance), inputs, size)
 

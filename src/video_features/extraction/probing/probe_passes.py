@@ -39,7 +39,7 @@ class ProbePasses:
     def make_batch(self, *indices: int) -> Any:
         """Stack the inputs at `indices` into a new batch on the device."""
         selected = [copy_arrays(self._inputs[index]) for index in indices]
-        return stack_inputs(selected, partial(stack_on_device, self._device))
+        return stack_inputs(selected, partial(stack_on_device, self._device, uses_copy_stream=False))
 
     def compute(self, model: nn.Module, *indices: int) -> Array:
         """Return the features of the inputs at `indices`, as one batch."""

@@ -14,6 +14,7 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Any, Protocol
 
+from ..._utils.capture_lock import gpu_work
 from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
 from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, ReadOptions, Track
@@ -229,6 +230,7 @@ def _using_torch(device: Device, *, computes: bool) -> Iterator[None]:
 
             stack.enter_context(limit_torch_threads())
             if device.type == "cuda":
+                stack.enter_context(gpu_work())
                 stack.enter_context(torch.cuda.device(str(device)))
             if computes:
                 stack.enter_context(torch.no_grad())

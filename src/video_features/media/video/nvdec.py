@@ -12,6 +12,7 @@ from av.codec.context import CodecContext
 from av.codec.hwaccel import HWAccel
 from av.video.frame import VideoFrame
 
+from ..._utils.capture_lock import gpu_work
 from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ...messages import Message
@@ -30,6 +31,7 @@ class GpuDecodeError(MediaError):
     """The GPU cannot decode a video, or the rest of it."""
 
 
+@gpu_work()
 def create_gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecoder | None:
     """Return a GPU decoder if its first frame matches the CPU's. Otherwise, log the reason once and return None.
 
@@ -65,6 +67,7 @@ class GpuDecoder:
         self.flush_buffers = context.flush_buffers
         self.skip_frame = "DEFAULT"
 
+    @gpu_work()
     def decode(self, packet: Packet[Any] | None) -> list[VideoFrame]:
         """Decode a packet. Raises GpuDecodeError if the GPU fails, or does not support a frame's bit depth or size."""
         self._context.skip_frame = self.skip_frame

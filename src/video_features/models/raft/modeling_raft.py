@@ -126,7 +126,8 @@ class ConditionedConvolution:
         end = start + context.shape[1]
         weight = convolution.weight
         self._padding = convolution.padding
-        self._bias = conv2d(context, weight[:, start:end], convolution.bias, padding=self._padding)
+        context_weight = weight[:, start:end].contiguous()  # before PyTorch 2.14, MPS ignores the strides of weights
+        self._bias = conv2d(context, context_weight, convolution.bias, padding=self._padding)
         # Under autocast, this casts once instead of in every update.
         self._weight = torch.cat([weight[:, :start], weight[:, end:]], dim=1).to(self._bias.dtype)
 

@@ -29,7 +29,7 @@ from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
-from ...errors import UnexpectedError, VideoFeaturesError, escape_unprintable, format_exception
+from ...errors import UnexpectedError, VideoFeaturesError, error_message, escape_unprintable, format_exception
 from ...extraction.probing.probe import FindingsByKey, collect_findings, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
@@ -220,7 +220,7 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
     if isinstance(error, VideoFeaturesError):
         return error
     where = "" if device_name is None else f" on {device_name}"
-    return UnexpectedError(f"a worker process{where} cannot start: {format_exception(error)}")
+    return UnexpectedError(Message("a worker process{} cannot start: {}", where, error_message(error)))
 
 
 @contextmanager

@@ -253,10 +253,10 @@ def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
     """Return whether a user's model still gives the stored results for fixed inputs. True if that cannot be checked.
 
     A signature records a model's results for fixed test inputs. Legacy outputs have no signature. Signatures also
-    cannot be compared if `fast` has changed a setting other than `precision` in only one of the two runs.
+    cannot be compared if `fast` has changed a setting other than the precision in only one of the two runs.
     """
     replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
-    if replaced_in_one - {"precision"}:
+    if replaced_in_one - {"precision", "tf32"}:
         return True
     keys = stored.signatures.keys() & current.signatures.keys()
     return all(current.signatures[key].agrees_with(stored.signatures[key]) for key in keys)
