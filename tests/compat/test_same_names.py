@@ -8,10 +8,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
+from safetensors.numpy import load_file
 
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, extract, iter_features, load_features
+from video_features.cli.main import cli
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats
 from video_features.settings.recipes import find_recipe, recipe
@@ -81,3 +84,13 @@ def test_plugin_keeps_its_pt_files(tmp_path: Path) -> None:
     np.testing.assert_allclose(load_features(tmp_path / "out").embeddings[:, 0], [16, 22, 28, 34], atol=2)
     with pytest.raises(SettingsError, match=r"plug-in also writes \.pt files"):
         extract(video, "slowfast", format="pt", **given).run()
+
+
+def test_convert_writes_the_format_of_a_plugin(tmp_path: Path) -> None:
+    (tmp_path / "site" / "own-1.0.dist-info" / "entry_points.txt").write_text(POINTS.replace("safetensors =", "own ="))
+    (tmp_path / "site" / "own_safetensors.py").write_text(FORMAT.replace('".safetensors"', '".own"'))
+    extract(write_video(tmp_path / "a.mp4", gray_frames(4)), "slowfast", device="cpu", output=tmp_path / "out").run()
+    result = CliRunner().invoke(cli, ["convert", str(tmp_path / "out"), "--format", "own"])
+    assert result.exit_code == 0, result.output
+    converted = load_file(tmp_path / "out-own" / "slowfast" / "a_slowfast.own")
+    np.testing.assert_allclose(converted["array"][:, 0], [16, 22, 28, 34], atol=2)

@@ -16,9 +16,9 @@ from ..messages import Setting
 from ..outputs.base import Sink, write_copy
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
-from ..outputs.export.segment_exports import SEGMENT_FORMATS, Per, export_segments
+from ..outputs.export.segment_exports import Per, export_segments
 from ..outputs.file_names import ExtraFiles
-from ..outputs.formats import list_format_names, normalize_format
+from ..outputs.formats import SEGMENT_FORMATS, list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.guard_inputs import folder_inputs
@@ -64,7 +64,7 @@ def convert(
     Args:
         folder: The output folder of a run, or a folder inside it, as a local path or a URL. It is not modified.
             Outputs of the reference tool, v-iashin/video_features, are supported.
-        format: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pt" or "pickle". Shots and speech can
+        format: Any format that `extract` saves, such as "parquet", "numpy" or that of a plug-in. Shots and speech can
             be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
             ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.

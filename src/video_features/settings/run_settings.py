@@ -45,8 +45,7 @@ class RunSettings:
     output_path: Location | None = setting(None, "Output folder or URL, such as s3://bucket/features.", metavar="DIR")
     on_extraction: str | None = setting(
         None,
-        "Output format. Files per video: numpy, pt or pickle. Sharded datasets: parquet, lance, hdf5, webdataset or "
-        "safetensors. No files: print. The prefix save_ is optional.  [default: numpy]",
+        "Output format, such as numpy or parquet, or print to write no files. The prefix save_ is optional.",
         metavar="FORMAT",
     )
     layout: Literal["flat", "mirror"] = setting(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ...outputs.formats import list_convert_formats
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import absolute_path, is_remote
 from ..completion import complete_folder, folder_argument
@@ -18,23 +19,16 @@ from ..hidden_aliases import AliasedOption
 if TYPE_CHECKING:
     from ...outputs.export.segment_exports import Per
 
-CONVERT_FORMATS = (
-    "parquet",
-    "lance",
-    "hdf5",
-    "webdataset",
-    "safetensors",
-    "numpy",
-    "npy",
-    "pickle",
-    "pt",
-    "csv",
-    "json",
-    "srt",
-    "vtt",
-    "edl",
-    "otio",
-)
+
+class _FormatChoice(click.Choice):  # type: ignore[type-arg]  # generic only since click 8.2
+    """Lists the formats only when they are needed, because finding plug-ins would slow down every command."""
+
+    def __init__(self) -> None:
+        self.case_sensitive = True
+
+    @property
+    def choices(self) -> list[str]:  # type: ignore[override]
+        return list_convert_formats()
 
 
 @click.command(short_help="Convert extracted features to another format.")
@@ -44,7 +38,7 @@ CONVERT_FORMATS = (
     cls=AliasedOption,
     aliases=("--to",),
     required=True,
-    type=click.Choice(CONVERT_FORMATS),
+    type=_FormatChoice(),
     help="The target format.",
 )
 @click.option(
@@ -72,7 +66,7 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     """Convert the finished outputs in FOLDER to another format. The originals are kept.
 
     \b
-    parquet, lance, hdf5 and webdataset store many videos per file:
+    Dataset formats, such as parquet, store many videos per file:
       video-features convert output --format parquet
     srt and vtt are subtitles from the outputs of `extract speech`, named after each video:
       video-features convert output --format srt -o videos

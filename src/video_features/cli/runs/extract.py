@@ -23,6 +23,7 @@ from ...errors import SettingsError
 from ...messages import ALIASES, to_message
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
+from ...outputs.formats import describe_formats
 from ...runner.request import Request
 from ...runtimes.devices import assign_gpu_processes
 from ...settings import RunSettings
@@ -49,7 +50,7 @@ USUAL_OPTIONS = {
     "--model NAME": "The model to use, if the feature has several. `video-features models FEATURE` lists them.",
     "--fps FPS": "Frames sampled per second.  [default: for most features, every frame]",
     "-o, --output DIR": "Output folder or URL.  [default: output]",
-    "--format FORMAT": "Output format: numpy, pt, pickle, or a dataset format such as parquet.  [default: numpy]",
+    "--format FORMAT": "Output format, such as numpy, pt or the dataset format parquet.  [default: numpy]",
     "--device NAME": "cpu, cuda:N or mps.  [default: all GPUs, or else the CPU]",
     "-r, --recursive": "Process all videos in a folder and its subfolders.",
     "--from-list FILE": "Read the inputs from a text file, or from a table with paths and time ranges.",
@@ -240,6 +241,8 @@ def _setting_options(
         taken: The names of existing settings, which cannot be used as a short name (like `--fps`) for this option.
     """
     help = render(field.metadata["help"], EXTRACT)
+    if field.name == "on_extraction":
+        help = f"{help} {describe_formats()}  [default: numpy]"
     metavar = field.metadata["metavar"]
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
     if field.type in ("bool", bool):

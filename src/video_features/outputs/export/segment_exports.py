@@ -22,7 +22,7 @@ from ...settings import unknown_name_message
 from ...storage import Storage
 from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import GuardedFolder, WriteGuard
-from ..formats import SUBTITLE_FORMATS
+from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TIMELINE_FORMATS
 from ..readers.base import SavedOutput
 from ..readers.videos.saved_videos import get_file_key
 from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
@@ -32,8 +32,6 @@ log = logging.getLogger(__name__)
 Key = TypeVar("Key")
 
 Per = Literal["shot", "sentence", "word"]
-TABLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("edl", "otio")
-SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
 TIMELINE_TITLES = {"edl": b"TITLE: video_features", "otio": b'"name": "video_features"'}
 TITLE_BYTES = 1024  # the title is within this many bytes of the file's start
 SPEECH_COLUMNS = {"text": str, "probability": float}

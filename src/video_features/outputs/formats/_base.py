@@ -31,7 +31,11 @@ Arrays = Mapping[str, npt.NDArray[Any]]
 ENTRY_POINT_GROUP = "video_features.formats"
 SIDECAR_SUFFIX = ".json"
 SAVE_PREFIX = "save_"  # on_extraction=save_NAME selects the format NAME
-SUBTITLE_FORMATS = ("srt", "vtt")  # only `convert` writes these
+# The formats in which `convert` exports shots, sentences and words
+TABLE_FORMATS = ("csv", "json", "parquet")
+SUBTITLE_FORMATS = ("srt", "vtt")
+TIMELINE_FORMATS = ("edl", "otio")
+SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
 # Listed here so that a file's format is known without importing every format's library.
 DATASET_FORMAT_SUFFIXES = {
     "safetensors": ".safetensors",
@@ -179,6 +183,17 @@ def list_format_names() -> list[str]:
 def list_short_format_names() -> list[str]:
     """Return the values of `on_extraction` without their optional prefix."""
     return [name.removeprefix(SAVE_PREFIX) for name in list_format_names()]
+
+
+def list_convert_formats() -> list[str]:
+    """Return the formats that `convert` writes."""
+    return list(dict.fromkeys([*sorted([*_get_format_modules(), "npy"]), *SEGMENT_FORMATS]))
+
+
+def describe_formats() -> str:
+    """Return the formats by kind, for the help of `on_extraction`."""
+    per_video = [name for name in sorted(_get_format_modules()) if name not in DATASET_FORMAT_SUFFIXES]
+    return f"Files per video: {', '.join(per_video)}. Sharded datasets: {', '.join(sorted(DATASET_FORMAT_SUFFIXES))}."
 
 
 def normalize_format(name: str) -> str:
