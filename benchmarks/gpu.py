@@ -25,42 +25,23 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
+from support.models.family_cases import FAMILIES
+
 ROOT = Path(__file__).resolve().parents[1]
 RESULTS = Path(__file__).with_suffix(".json")
 WHEELS, PACKAGES = ROOT / "wheels", ROOT / "packages"
 # The time limit of each part in seconds, in the order of execution. Most are cases of gpu_cases.py.
 PARTS = {
-    "resnet50": 300,
-    "clip": 300,
-    "r21d": 300,
     "decoding": 120,
     "processes": 240,
-    "i3d_rgb": 300,
-    "i3d_flow": 420,
-    "raft": 300,
-    "pwc": 300,
-    "vjepa2": 420,
-    "videomae": 300,
-    "videomae_v2": 300,
-    "s3d": 300,
-    "slowfast": 300,
-    "synchformer": 300,
-    "i3d_resnet50": 300,
-    "torchvision_video": 300,
-    "shots": 300,
-    "sscd": 300,
-    "dinov2": 300,
-    "lite0": 300,
-    "resnet18": 300,
-    "vggish": 300,
-    "clap": 300,
-    "wavlm": 300,
-    "pe_av": 480,
+    **{name: case.limit_seconds for family in FAMILIES.values() for name, case in family.benchmarks.items()},
 }
 MACHINE_SECONDS = 60
 PACKED_FILES = (
     "src/**/*",
     "benchmarks/*.py",
+    "tests/support/models/family_cases.py",
     "tests/support/models/synthetic_weights.py",
     "tests/support/models/random_checkpoints.py",
     "tests/golden/*.json",

@@ -13,6 +13,7 @@ import pytest
 from doc_examples import fake_models, parse_all, run_examples, videos, workdir
 
 import video_features
+from support.models import family_cases
 from video_features.models import registry
 
 ROOT = Path(__file__).parents[2]
@@ -29,27 +30,7 @@ __all__ = ["fake_models", "videos", "workdir"]
 
 COLOR_MODES = list_choices(VisualSettings, "colours")
 FAMILIES = registry.installed()
-# Derived independently of the code: output shape, model input, and the output length for bikes.mp4 (250 frames at
-# 25 fps) with default settings.
-EXPECTED = {
-    "resnet": ("(N, 2048)", "float32 (3, 224, 224)", 250),
-    "timm": ("(N, 2048)", "float32 (3, 224, 224)", 250),
-    "sscd": ("(N, 512)", "float32 (3, 320, 320)", 250),
-    "clip": ("(N, 512)", "float32 (3, 224, 224)", 250),
-    "r21d": ("(N, 512)", "float32 (3, 16, 112, 112)", (250 - 16) // 16 + 1),
-    "s3d": ("(N, 1024)", "float32 (3, 64, 224, 224)", (250 - 64) // 64 + 1),
-    "i3d": ("(N, 1024)", "float32 (2, 64, 224, 224)", (250 - 65) // 64 + 1),
-    "slowfast": ("(N, 2304)", "float32 (3, 32, 256, 256)", (300 - 64) // 64 + 1),
-    "i3d_resnet50": ("(N, 2048)", "float32 (3, 16, 224, 224)", (250 - 16) // 16 + 1),
-    "torchvision_video": ("(N, 512)", "float32 (3, 16, 112, 112)", (250 - 16) // 16 + 1),
-    "videomae_v2": ("(N, 1408)", "float32 (3, 16, 224, 224)", (250 - 16) // 4 + 1),
-    "synchformer": ("(N, 8, 768)", "float32 (3, 16, 224, 224)", (250 - 16) // 8 + 1),
-    "raft": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
-    "pwc": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
-    "shots": ("(N, 2)", "uint8 (100, 27, 48, 3)", None),
-    "quality": ("(N, 8)", "float32 (N, 8)", None),
-    "vggish": ("(N, 128)", "float32 (1, 96, 64)", None),  # bikes.mp4 has no audio
-}
+EXPECTED = {name: family.shapes for name, family in family_cases.FAMILIES.items() if family.shapes}
 
 
 def get_page(name: str) -> str:

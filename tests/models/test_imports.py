@@ -14,27 +14,18 @@ import pytest
 from torchvision.models.optical_flow import Raft_Large_Weights, Raft_Small_Weights
 from torchvision.models.video import R2Plus1D_18_Weights
 
+from support.models.family_cases import FAMILIES
 from video_features import models
 from video_features.models import r21d, raft
 
 pytestmark = pytest.mark.slow
 
 LIBRARIES = {"torch", "torchvision", "timm", "open_clip"}
+# Each family's model, with all of its streams
 BUILT = {
-    "resnet": {"model_name": "resnet18"},
-    "timm": {"model_name": "tf_efficientnet_lite0"},
-    "clip": {"model_name": "ViT-B/32"},
-    "sscd": {},
-    "r21d": {},
-    "s3d": {},
-    "i3d": {},
-    "slowfast": {},
-    "i3d_resnet50": {},
-    "raft": {},
-    "pwc": {},
-    "vggish": {"post_process": True},
-    "torchvision_video": {"model_name": "r3d_18"},
-    "synchformer": {},
+    name: {key: value for key, value in family.variants[0].settings.items() if key in ("model_name", "post_process")}
+    for name, family in FAMILIES.items()
+    if family.variants
 }
 BUILD = """
 import json, sys

@@ -24,6 +24,7 @@ from torchvision.models.video import SwinTransformer3d
 
 from support.mocks.simulated_cuda import GPU, simulated_cuda
 from support.models import synthetic_weights
+from support.models.family_cases import FAMILIES
 from video_features import Extractor, load, models
 from video_features.extraction import Stream, WithHead
 from video_features.extraction.probing import device_check
@@ -37,30 +38,7 @@ pytestmark = [pytest.mark.slow, test_hf_audio.IGNORE_EMPTY_MEL_FILTER]
 
 BATCH_SIZE = 2
 FRAME = np.zeros((180, 240, 3), np.uint8)
-SMALL_V2 = "vit_small_patch16_224"
-LABELS = {"show_pred": True}
-# (feature, settings, {part of `weights`, or "": (family, name) of the checkpoint})
-PUBLISHED: list[tuple[str, dict[str, Any], dict[str, tuple[str, str]]]] = [
-    ("clip", {"model_name": "ViT-B/32", "pred_texts": ["a dog"], **LABELS}, {"": ("clip", "clip_ViT-B_32")}),
-    ("clip", {"model_name": "RN50", "pool": "tokens"}, {"": ("clip", "clip_RN50")}),
-    ("i3d", {"streams": "rgb", "stack_size": 10, **LABELS}, {"": ("i3d", "i3d_rgb")}),
-    ("i3d_resnet50", {"model_name": "nonlocal", "stack_size": 8, **LABELS}, {"": ("caffe2", "i3d_nonlocal")}),
-    ("pwc", {}, {"": ("pwc", "pwc")}),
-    ("r21d", {"stack_size": 4, **LABELS}, {"": ("r21d", "r2plus1d_18_16_kinetics")}),
-    ("raft", {"num_flow_updates": 1}, {"": ("raft", "raft")}),
-    ("raft", {"num_flow_updates": 1, "finetuned_on": "raft_small"}, {"": ("torchvision", "raft_small")}),
-    ("resnet", {"model_name": "resnet18", **LABELS}, {"": ("resnet", "resnet18")}),
-    ("s3d", {"stack_size": 13, **LABELS}, {"": ("s3d", "s3d")}),
-    ("shots", {}, {}),
-    ("slowfast", {**LABELS}, {"": ("slowfast", "slowfast_r50")}),
-    ("sscd", {}, {"": ("sscd", "disc_mixup")}),
-    ("synchformer", {}, {"": ("synchformer", "visual_encoder")}),
-    ("timm", {"model_name": "tf_efficientnet_lite0", **LABELS}, {}),
-    # With fewer frames, its attention windows would not shift in time.
-    ("torchvision_video", {"model_name": "swin3d_t", "stack_size": 18, **LABELS}, {"": ("torchvision", "swin3d_t")}),
-    ("vggish", {"post_process": True}, {"vggish": ("vggish", "vggish"), "pca": ("vggish", "pca")}),
-    ("videomae_v2", {"model_name": SMALL_V2}, {"": ("videomae_v2", SMALL_V2)}),
-]
+PUBLISHED = [(name, *variant) for name, family in FAMILIES.items() for variant in family.variants]
 # {feature: names of tiny random checkpoints}, created by the fixtures named after the features
 RANDOM = {
     "hf_video": [*test_hf_video.MODELS, *test_hf_video.MODELS_WITH_TEXT],
@@ -208,8 +186,9 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
 
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
+    assert set(FAMILIES) == names - set(NOT_FAMILIES), "see tests/support/models/family_cases.py"
     others = {"speech", "quality"}  # test_cuda_stub.py covers the first, and the second has no model
-    assert {feature for feature, *_ in CASES} == names - {*NOT_FAMILIES, *others}
+    assert {feature for feature, *_ in CASES} == set(FAMILIES) - others
 
 
 class Planted(nn.Module):
