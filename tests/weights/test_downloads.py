@@ -20,7 +20,8 @@ from click.testing import CliRunner, Result
 from filelock import FileLock
 
 from support.media.media_files import gray_frames, write_video
-from support.mocks.servers import Clock, set_proxies
+from support.mocks.model_hub import Hub, serving_hub
+from support.mocks.servers import Clock, Request, set_proxies
 from support.mocks.terminal import Terminal
 from video_features import WeightsError
 from video_features.cli.main import cli
@@ -38,6 +39,7 @@ class Server:
 
     Attributes:
         breaks: byte counts after which the next responses are cut off
+        early_closes: all that is sent of the next responses, which end before their body
         takes_ranges: whether the server honors Range headers
         statuses: error codes of the next responses
         retry_after: the header of these responses
@@ -48,6 +50,7 @@ class Server:
         self.ranges: list[str | None] = []
         self.paths: list[str] = []
         self.breaks: list[int] = []
+        self.early_closes: list[bytes] = []
         self.takes_ranges = True
         self.statuses: list[int] = []
         self.retry_after: str | None = None
@@ -68,6 +71,9 @@ class Server:
         range_header = request.headers.get("Range")
         self.ranges.append(range_header)
         self.paths.append(request.path)
+        if self.early_closes:
+            request.wfile.write(self.early_closes.pop(0))
+            return
         if self.statuses:
             request.send_response(self.statuses.pop(0))
             if self.retry_after is not None:
@@ -135,15 +141,45 @@ def test_dropped_connection_is_resumed(server: Server, caplog: pytest.LogCapture
     assert "connection lost; resuming from 300000 bytes" in caplog.text
 
 
+@pytest.mark.parametrize("sent", [b"", b"HTT", b"HTTP/1.1 200 OK\r\nContent-Le"])
+def test_connection_that_closes_before_the_body_is_retried(server: Server, sent: bytes) -> None:
+    server.early_closes = [sent]
+    assert resolve_weights(weights(server), model="net").sha256 == DIGEST
+
+
+def test_hub_connection_that_closes_early_is_retried(tmp_path: Path) -> None:
+    class FlakyHub(Hub):
+        has_closed = False
+
+        def answer(self, request: Request) -> None:
+            if self.has_closed:
+                super().answer(request)
+            self.has_closed = True
+
+    with serving_hub(FlakyHub({"a" * 40: {"net.pth": CONTENT}}), tmp_path):
+        assert resolve_weights(Weights(repository="org/net", filenames=("net.pth",)), model="net").sha256 == DIGEST
+
+
+def test_only_attempts_without_progress_count(server: Server) -> None:
+    server.breaks = [1000, 0, 0, 0] * TRIES
+    assert resolve_weights(weights(server), model="net").sha256 == DIGEST
+
+
+def test_receiving_the_same_bytes_again_is_no_progress(server: Server) -> None:
+    server.breaks, server.takes_ranges = [2000, 1000] * TRIES, False
+    with pytest.raises(WeightsError, match="connection lost, after 4 tries"):
+        resolve_weights(weights(server), model="net")
+
+
 def test_partial_download_is_kept_for_the_next_run(server: Server, cache: Path) -> None:
-    server.breaks = [1000] * TRIES
+    server.breaks = [1000] + [0] * TRIES
     with pytest.raises(
         WeightsError, match=r"connection lost, after 4 tries; the partial download is kept in .*\.pth\.part"
     ):
         resolve_weights(weights(server), model="net")
-    assert [path.stat().st_size for path in cache.glob("*.part")] == [1000 * TRIES]
+    assert [path.stat().st_size for path in cache.glob("*.part")] == [1000]
     assert resolve_weights(weights(server), model="net").sha256 == DIGEST
-    assert server.ranges[-1] == f"bytes={1000 * TRIES}-"
+    assert server.ranges[-1] == "bytes=1000-"
 
 
 def test_download_restarts_without_range_support(server: Server) -> None:
@@ -218,7 +254,7 @@ def test_all_proxy_counts_for_every_download(server: Server, monkeypatch: pytest
 
 
 def test_error_promises_no_resume_without_a_checksum(server: Server) -> None:
-    server.breaks = [1000] * TRIES
+    server.breaks = [1000] + [0] * TRIES
     with pytest.raises(WeightsError, match="connection lost") as error:
         resolve_weights(Weights(url=f"{server.url}/any.pth"), model="any")
     assert "resumes" not in str(error.value)

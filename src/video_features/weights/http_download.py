@@ -18,7 +18,13 @@ from tqdm import tqdm
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
 from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
-from ..storage.http.retries import RetryableError, call_with_retries, is_retryable_status, is_temporary_dns_failure
+from ..storage.http.retries import (
+    RetryableError,
+    call_with_retries,
+    is_connection_lost,
+    is_retryable_status,
+    is_temporary_dns_failure,
+)
 from ..storage.locks.file_lock import file_lock
 from ..storage.paths.locations import display_location
 
@@ -68,10 +74,11 @@ def download_url(url: str, path: Path, *, check: Callable[[Path], object], resum
 def _fetch(url: str, part: Path, *, will_resume: bool) -> None:
     """Append to `part` with range requests until it has the length that the server reports."""
     failure = ""
+    largest_size = _get_size(part)  # `part` shrinks if the server ignores ranges
 
     def fetch_rest() -> None:
         """Try once to download the remaining bytes. If another attempt may help, raise RetryableError."""
-        nonlocal failure
+        nonlocal failure, largest_size
         if failure:  # the previous attempt's error message
             log.info("%s: %s; resuming from %d bytes", display_location(url), failure, _get_size(part))
         try:
@@ -84,10 +91,13 @@ def _fetch(url: str, part: Path, *, will_resume: bool) -> None:
                 raise
             retryable = RetryableError(str(error), error.code, error.headers)
         except NETWORK_ERRORS as error:
-            # With nothing downloaded yet, assume that the machine is offline or the URL is wrong.
-            if not _get_size(part) and not is_temporary_dns_failure(error):
+            has_reached_server = largest_size > 0 or _get_size(part) > 0 or is_connection_lost(error)
+            if not has_reached_server and not is_temporary_dns_failure(error):  # offline, or a wrong URL
                 raise
             retryable = RetryableError(str(error))
+        if _get_size(part) > largest_size:
+            largest_size = _get_size(part)
+            retryable.has_progressed = True
         failure = str(retryable)
         raise retryable
 
@@ -139,7 +149,9 @@ def _fetch_rest(url: str, part: Path) -> bool:
         total = None if length is None else offset + int(length)
         log.info("Downloading %s%s", display_location(url), "" if total is None else f" ({total / 1e6:.1f} MB)")
         _write_response(response, part, offset, total)
-        return total is None or _get_size(part) == total
+        if total is None:  # a response that is cut off within its headers has neither a length nor a body
+            return _get_size(part) > offset
+        return _get_size(part) == total
 
 
 def _write_response(response: Any, part: Path, offset: int, total: int | None) -> None:
@@ -149,7 +161,7 @@ def _write_response(response: Any, part: Path, offset: int, total: int | None) -
         tqdm(total=total, initial=offset, unit="B", unit_scale=True, desc=part.stem, disable=None) as bar,
     ):
         logged_at = time.monotonic()
-        while block := response.read(BLOCK_BYTES):
+        while block := response.read1(BLOCK_BYTES):  # `read` would lose a partial block on a reset
             file.write(block)
             bar.update(len(block))
             if bar.disable and time.monotonic() - logged_at > LOG_INTERVAL_SECONDS:

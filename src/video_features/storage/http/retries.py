@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
 import random
 import re
@@ -34,6 +33,8 @@ HUB_PAUSES_SECONDS = (0.5, 1.0)  # between attempts, unless the Hub sends Retry-
 class RetryableError(OSError):
     """A transient request failure. `status` and `retry_after` (in seconds) are None unless the server sent them."""
 
+    has_progressed = False  # whether a download got further than in all earlier attempts
+
     def __init__(self, reason: str, status: int | None = None, headers: Headers | None = None) -> None:
         super().__init__(reason)
         self.status = status
@@ -55,6 +56,20 @@ def is_temporary_dns_failure(error: BaseException) -> bool:
     return any(isinstance(cause, socket.gaierror) and cause.errno == socket.EAI_AGAIN for cause in iter_causes(error))
 
 
+def is_connection_lost(error: BaseException) -> bool:
+    """Return whether the server accepted a connection, but closed it before the end of its response."""
+    import ssl
+    from http.client import BadStatusLine, IncompleteRead
+
+    closed = (ConnectionResetError, ConnectionAbortedError, BrokenPipeError, ssl.SSLEOFError)
+    truncated = (BadStatusLine, IncompleteRead)
+    # httpx's error is matched by name, because the HTTP client of huggingface_hub depends on its version.
+    return any(
+        isinstance(cause, closed + truncated) or type(cause).__name__ == "RemoteProtocolError"
+        for cause in iter_causes(error)
+    )
+
+
 def format_http_status(status: int) -> str:
     """Return a status with its reason phrase: `404 Not Found`."""
     phrase = HTTPStatus(status).phrase if status in HTTPStatus.__members__.values() else ""
@@ -68,13 +83,16 @@ def call_with_retries(
 
     Args:
         url: Identifies the host, whose rate limit all requests share.
-        pauses: Seconds before each retry. `Retry-After` can extend the pauses and add retries.
+        pauses: Seconds before each retry. `Retry-After` can extend the pauses and add retries. An attempt that
+            has progressed does not count, and the pauses start over.
         max_wait: The longest total wait for `Retry-After`, in seconds. After a host has refused requests for this
             long, its `Retry-After` is ignored until a request succeeds.
     """
     host = url_host(url)
     waited = 0.0
-    for attempts in itertools.count(1):
+    attempts = 0
+    while True:
+        attempts += 1
         # If any request to this host was rate limited, first wait until that limit ends.
         cooldown = _rate_limited_until.get(host, 0.0) - time.monotonic()
         if 0 < cooldown <= max_wait - waited:
@@ -83,6 +101,11 @@ def call_with_retries(
         try:
             result = request()
         except RetryableError as error:
+            if error.has_progressed:
+                attempts, waited = 0, 0.0
+                _refused_since.pop(host, None)
+                _wait(pauses[0], f"{host}: {error}")
+                continue
             now = time.monotonic()
             retry_after = error.retry_after
             # Time that other requests have already spent waiting for this host also counts toward `max_wait`.
@@ -103,7 +126,6 @@ def call_with_retries(
         else:
             _refused_since.pop(host, None)
             return result
-    raise AssertionError("unreachable")
 
 
 def _record_refusal(host: str, now: float) -> float:
@@ -142,7 +164,7 @@ def call_hub_with_retries(
             reason = f"the Hub returned {format_http_status(status)}"
             raise RetryableError(reason, status, error.response.headers) from error
         except Exception as error:  # the type depends on the library's HTTP client
-            if not is_temporary_dns_failure(error):
+            if not is_temporary_dns_failure(error) and not is_connection_lost(error):
                 raise
             raise RetryableError(one_line_message(error)) from error
 
