@@ -64,6 +64,8 @@ URLS = {
     "slowfast_4x16_r50.pyslowfast": f"{DOWNLOAD_ROOT}pyslowfast/model_zoo/kinetics400/SLOWFAST_4x16_R50.pkl",
     SLOW: f"{DOWNLOAD_ROOT}pytorchvideo/model_zoo/kinetics/SLOW_8x8_R50.pyth",
 }
+# The authors publish no hashes. Several unrelated projects have recorded this one.
+SHA256 = {"slowfast_r50": "454f39e1c1f985df2bee2aa27887ed53ff56e74ed8b8cca11203a1a1264d7cc2"}
 # Arguments of `modeling_slowfast.SlowFast`
 ARCHITECTURES: dict[str, dict[str, int]] = {
     "slowfast_r50": {"fused_frames": 7},
@@ -124,7 +126,14 @@ class SlowFastFamily(ClipModel):
     dimension = 2304
     card = CARD
     weights: ClassVar = {  # both pytorchvideo and PySlowFast release them under Apache 2.0
-        name: Weights(url=url, has_unique_name=True, license="apache-2.0", paper=PAPER.url, trained_on="Kinetics-400")
+        name: Weights(
+            url=url,
+            sha256=SHA256.get(name, ""),
+            has_unique_name=True,
+            license="apache-2.0",
+            paper=PAPER.url,
+            trained_on="Kinetics-400",
+        )
         for name, url in URLS.items()
     }
 

@@ -55,6 +55,7 @@ class Synchformer(ClipModel):
     )
     weights = Weights(
         url="https://github.com/hkchengrex/MMAudio/releases/download/v0.1/synchformer_state_dict.pth",
+        sha256="8aff082f2df5c3bc52759db0c865c7ee772ae6400b860d1b7e90413f2defb67c",  # as several projects record it
         has_unique_name=True,
         license="cc-by-nc-4.0",  # of all MMAudio checkpoints, according to its README
         paper=PAPER.url,
