@@ -31,6 +31,7 @@ from pathlib import Path
 from typing import IO, Any, ClassVar
 
 import numpy as np
+import numpy.typing as npt
 import torch
 
 from .._utils.logs import log_and_ignore
@@ -212,6 +213,22 @@ def read_pickled_checkpoint(path: Path) -> Any:
     return _build_state_dict(weights, path, _no_storage)
 
 
+def read_pickled_array(path: Path, key: str) -> npt.NDArray[Any]:
+    """Return one NumPy array of a dictionary that `torch.save` has written, and ignore the other entries."""
+    if zipfile.is_zipfile(path):
+        with zipfile.ZipFile(path) as archive:
+            saved = unpickle(io.BytesIO(archive.read(_find_pickle(archive))))
+    else:
+        with path.open("rb") as file:
+            _magic_number, _version, _system, saved = (unpickle(file) for _ in range(4))
+    return to_tensor(saved[key], _no_storage).numpy()
+
+
+def _find_pickle(archive: zipfile.ZipFile) -> str:
+    (name,) = (name for name in archive.namelist() if re.fullmatch(r"[^/]*/data\.pkl", name))
+    return name
+
+
 def _no_storage(storage: StorageRef) -> torch.Tensor:
     raise InvalidCheckpointError(DAMAGED)
 
@@ -288,8 +305,7 @@ def _read_legacy(file: io.BufferedReader, path: Path) -> Any:
 def _read_zip(path: Path) -> Any:
     """Read the format of PyTorch 1.6 and later, or a TorchScript archive."""
     with zipfile.ZipFile(path) as archive:
-        (name,) = (name for name in archive.namelist() if re.fullmatch(r"[^/]*/data\.pkl", name))
-        folder = zipfile.Path(archive, name.removesuffix("data.pkl"))
+        folder = zipfile.Path(archive, _find_pickle(archive).removesuffix("data.pkl"))
         is_torchscript = (folder / "constants.pkl").exists()
         if not is_torchscript:
             # PyTorch's own safe loader supports more kinds of tensors, but no NumPy arrays or configuration objects.

@@ -13,6 +13,7 @@ from ..._utils.signals import raise_on_interrupt
 from ...errors import SettingsError, error_message
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
+from ...runtimes.devices import choose_device
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
 
@@ -26,7 +27,8 @@ log = logging.getLogger(__name__)
 )
 @click.option("--weights", metavar="FILE", help="Check your own checkpoint instead of the published one.")
 @click.option("--device", metavar="DEVICE", help="Device to run on: cpu, cuda:N or mps.  [default: a GPU if available]")
-def doctor(features: tuple[str, ...], **options: str | None) -> None:
+@click.option("--published", is_flag=True, help="Compare with the features that v-iashin/video_features has published.")
+def doctor(features: tuple[str, ...], published: bool, **options: str | None) -> None:
     """Report versions, devices, decoders, extras and cache locations, to paste into a bug report.
 
     For each FEATURE, also download the model and run it on a short generated clip. A text encoder is tested too, if the
@@ -36,12 +38,18 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
     The exit status is 1 if a model fails or does not run, if the GPU and CPU results differ beyond the tolerance, or if
     preprocessing, inference or a tokenizer falls back to PyTorch.
 
+    With --published, download a sample video and its published features instead, and compare them with this
+    machine's. Without a FEATURE, check all that have published results. On a GPU, also print a table of the errors and
+    speeds of the default, `extract --fast` and `extract --runtime torch`. The exit status is 1 if an error exceeds its
+    tolerance, or if a download fails.
+
     \b
     Examples:
       video-features doctor
       video-features doctor resnet clip vggish
       video-features doctor resnet raft --device cuda:0
       video-features doctor siglip facebook/dinov2-small
+      video-features doctor i3d --published
     """
     names = open_features(",".join(features)) if features else []
     selections = {name: lookup.resolve_feature(name, options["model_name"]) for name in names}
@@ -52,12 +60,32 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
     if has_model_options and len(names) != 1:
         raise SettingsError("--model and --weights need exactly one FEATURE: `video-features models` lists them")
     raise_on_interrupt()
+    check = _check_published if published else _check_models
+    sys.exit(EXIT_OK if check(selections, settings) else EXIT_FAILED)
+
+
+def _check_models(selections: dict[str, lookup.Selection], settings: dict[str, str]) -> bool:
+    _report_environment()
+    passed = [_report_model(name, selection, settings) for name, selection in selections.items()]
+    return all(passed)
+
+
+def _check_published(selections: dict[str, lookup.Selection], settings: dict[str, str]) -> bool:
+    from .published_cases import select_cases
+
+    chosen = [lookup.Selection(feature, model or settings.get("model_name")) for feature, model in selections.values()]
+    cases = select_cases(chosen, settings.get("weights"))
+    _report_environment()
+    from .published_check import report_published  # imports PyTorch
+
+    return report_published(cases, choose_device(settings.get("device")))
+
+
+def _report_environment() -> None:
     from .environment import describe_environment
 
     for topic, description in describe_environment():
         click.echo(f"{topic:14}{description}")
-    passed = [_report_model(name, selection, settings) for name, selection in selections.items()]
-    sys.exit(EXIT_OK if all(passed) else EXIT_FAILED)
 
 
 def _report_model(name: str, selection: lookup.Selection, settings: dict[str, str]) -> bool:
