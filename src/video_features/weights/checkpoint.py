@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import zipfile
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +14,7 @@ from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting
-from .file_sniffing import sniff_file
+from .file_sniffing import sniff_file, sniff_state_dict
 from .selection import LoadOptions, check_classifier_unused, is_within, select_backbone, unwrap_state_dict
 from .shards import is_checkpoint_index, tensors_by_shard
 
@@ -34,7 +35,7 @@ def read_checkpoint(path: Path) -> StateDict:
 
     Args:
         path: A `.safetensors` file, a `torch.save` file (of tensors or NumPy arrays), a TorchScript archive, a Caffe2
-            pickle, or the index of a sharded checkpoint.
+            pickle, a NumPy `.npz` file, or the index of a sharded checkpoint.
 
     Returns:
         The tensors by name, without a wrapper such as `state_dict` or `model_state_dict`. If the user has set
@@ -44,6 +45,7 @@ def read_checkpoint(path: Path) -> StateDict:
     Raises:
         WeightsError: The file is corrupt or not a checkpoint, or a shard does not match its index.
     """
+    import numpy as np
     import torch
 
     from .unpickler import read_pickled_checkpoint  # imports PyTorch
@@ -55,6 +57,10 @@ def read_checkpoint(path: Path) -> StateDict:
             from safetensors.torch import load_file
 
             loaded = unwrap_state_dict(load_file(str(path)), path, torch.is_tensor)
+        elif _is_npz(path):
+            with np.load(path, allow_pickle=False) as arrays:
+                tensors = {name: torch.from_numpy(array) for name, array in arrays.items()}
+            loaded = unwrap_state_dict(tensors, path, torch.is_tensor)
         else:
             loaded = read_pickled_checkpoint(path)
     except WeightsError:
@@ -66,6 +72,13 @@ def read_checkpoint(path: Path) -> StateDict:
     ):
         raise WeightsError(f"{path}: expected a checkpoint of named tensors, found {type(loaded).__name__}")
     return dict(loaded)
+
+
+def _is_npz(path: Path) -> bool:
+    if not zipfile.is_zipfile(path):
+        return False
+    with zipfile.ZipFile(path) as archive:
+        return {Path(name).suffix for name in archive.namelist()} == {".npy"}
 
 
 def _read_shards(index: Path) -> StateDict:
@@ -205,6 +218,7 @@ def load_state_dict_strict(
         WeightsError: A key is missing or unexpected, a shape differs, several prefixes fit, or one of the model's
             tensors contains NaN or infinity.
     """
+    all_names = list(state)
     prefix, state = select_backbone(state, get_backbone_shapes(model.state_dict(), classifier, published_name), path)
     aliases = {prefix + alias: prefix + name for alias, name in aliases.items()}
 
@@ -222,6 +236,9 @@ def load_state_dict_strict(
     backbone_problems = _load_matching(model, state, saved_name, aliases, ignored)
     if backbone_problems:
         hint = "" if others is None else others.hint(state, saved_name, aliases, ignored)
+        layout = sniff_state_dict(all_names, [saved_name(name) for name in model.state_dict()])
+        if layout and not hint:
+            backbone_problems += f"; it looks like a checkpoint of {layout}"
         raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems))
     # Only the classifier has failed to load. That is an error only if the run uses the classifier. The `modules`
     # setting may refer to it by its name in the checkpoint or in the model, so check both names.

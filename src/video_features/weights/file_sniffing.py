@@ -1,13 +1,15 @@
-"""Guesses what an unreadable checkpoint file really is, because the loaders' own errors do not help."""
+"""Guesses what an unusable checkpoint file really is, because the loaders' own errors do not help."""
 
 from __future__ import annotations
 
 import json
 import tarfile
 import zipfile
+from collections.abc import Collection
 from pathlib import Path
 
 from ..errors import pluralize
+from .selection import has_component
 
 HEAD_BYTES = 4096
 SAFETENSORS_PREFIX_BYTES = 8  # the length of the JSON header that follows, as a little-endian integer
@@ -25,6 +27,16 @@ SIGNATURES = {
     b"\x89HDF\r\n\x1a\n": "an HDF5 file, as used by Keras: convert it to PyTorch",
     b"\x93NUMPY": "a NumPy array, not named tensors",
     b"GGUF": "a GGUF file: convert it to PyTorch",
+}
+# Published checkpoints that are easily mistaken for those of a built-in model.
+# {a submodule or tensor that identifies the file: what the file is, and what to do}
+LAYOUTS = {
+    "conv1aa": "NVIDIA's PWC-Net: pwc takes the conversions of sniklaus/pytorch-pwc",
+    "initial_block._module": "Classy Vision: sscd takes the authors' files that end in .torchvision.pt",
+    "features.5.branch0": "torchvision's S3D: use the feature torchvision_video with the model s3d",
+    "s1.pathway0_stem": "PySlowFast in PyTorch: slowfast takes its Caffe2 files (.pkl), or those of pytorchvideo",
+    "conv1_middle_w": "VMZ's R(2+1)D in Caffe2: r21d takes the conversions of moabitcoin/ig65m-pytorch",
+    "encoder_to_decoder": "VideoMAE's pretraining: videomae_v2 takes the fine-tuned and the distilled models",
 }
 HTML_PREFIXES = (b"<!doctype html", b"<html", b"<head", b"<body")
 DOWNLOAD_AGAIN = "download or copy it again"
@@ -47,6 +59,14 @@ def sniff_file(path: Path) -> str:
         return known or _sniff_archive(path, head) or _sniff_checkpoint(path, head, size) or _sniff_text(head)
     except Exception:  # this is only a hint, so fall back to the loader's error
         return ""
+
+
+def sniff_state_dict(names: Collection[str], expected_names: Collection[str]) -> str:
+    """Return which other implementation a checkpoint's tensor names come from and what to do, or "" if unknown."""
+    for component, description in LAYOUTS.items():
+        if has_component(names, component) and not has_component(expected_names, component):
+            return description
+    return ""
 
 
 def _sniff_archive(path: Path, head: bytes) -> str:

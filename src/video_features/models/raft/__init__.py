@@ -1,7 +1,7 @@
 """RAFT: optical flow, one flow field per pair of consecutive frames.
 
 Models and weights are torchvision's `raft_large` and `raft_small`. Weights without `v2` in their name were converted
-from the authors' (https://github.com/princeton-vl/RAFT). Checkpoints of the large model in the authors' own format,
+from the authors' (https://github.com/princeton-vl/RAFT). Checkpoints of both sizes in the authors' own format,
 whose keys start with `module.`, load too. Preprocessing, padding and the number of updates follow the reference tool,
 v-iashin/video_features at a2f61b7a4cf0.
 

@@ -202,11 +202,12 @@ def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]
     if has_component(state, "fnet"):  # only the authors' checkpoints have this submodule
         # The name tables include the prefix that `DataParallel` added to the authors' tensors. Compare without it.
         aliases = {alias.removeprefix("module."): name.removeprefix("module.") for alias, name in ALIASES.items()}
+        has_single_gru = has_component(state, "gru.convz")  # follow the file, so that an error can name its size
         load_state_dict_strict(
             model,
             state,
             path,
-            published_name=lambda name: to_princeton_name(name).removeprefix("module."),
+            published_name=lambda name: to_princeton_name(name, has_single_gru=has_single_gru).removeprefix("module."),
             aliases=aliases,
             others=variants,
         )
@@ -215,8 +216,10 @@ def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]
     return Raft(model, updates)
 
 
-def to_princeton_name(name: str) -> str:
+def to_princeton_name(name: str, *, has_single_gru: bool = False) -> str:
     """Map a torchvision key to the matching key in the authors' checkpoints."""
     for pattern, replacement in PRINCETON_NAMES.items():
         name = re.sub(pattern, replacement, name)
+    if has_single_gru:  # the small model's only GRU has no number
+        name = re.sub(r"(gru\.conv[zrq])1", r"\1", name)
     return name

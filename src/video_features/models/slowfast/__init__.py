@@ -210,7 +210,7 @@ class SlowFastFamily(ClipModel):
         from .modeling_slowfast import load, load_slow
 
         if self.architecture == SLOW:
-            return load_slow(checkpoint)
+            return load_slow(checkpoint, is_from_cache=self.settings.weights is None)
         return load(checkpoint, self.architecture, ARCHITECTURES)
 
 

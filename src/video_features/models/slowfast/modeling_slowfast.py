@@ -17,6 +17,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import avg_pool2d, max_pool3d, relu
 
+from ...errors import WeightsError
 from ...extraction.predictions.heads import WithHead
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
@@ -49,9 +50,16 @@ def load(path: Path, name: str, architectures: Mapping[str, Mapping[str, Any]]) 
     return WithHead(model, model.fc)
 
 
-def load_slow(path: Path) -> nn.Module:
+def load_slow(path: Path, *, is_from_cache: bool = False) -> nn.Module:
     model = build_without_init(Slow)
     state = read_checkpoint(path)
+    # pytorchvideo's checkpoints for other datasets have the same file name, and so the same path in torch.hub's cache.
+    bias = state.get(to_slow_name("fc.bias"))
+    if is_from_cache and bias is not None and len(bias) != NUM_CLASSES:
+        raise WeightsError(
+            f"{path}: has {len(bias)} classes, so it is not the Kinetics-400 checkpoint of that name",
+            hints=["move it out of the cache, and run again"],
+        )
     load_state_dict_strict(model, state, path, published_name=to_slow_name, classifier=[to_slow_module("fc")])
     return WithHead(model, model.fc)
 

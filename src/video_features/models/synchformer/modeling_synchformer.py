@@ -18,21 +18,27 @@ from torch.nn.functional import gelu, scaled_dot_product_attention
 from ...extraction.predictions.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from ...weights.selection import select_backbone, strip_prefix
+from ...weights.selection import has_component, select_backbone, strip_prefix
 
 WIDTH, HEADS, LAYERS = 768, 12, 12
 STEPS, PATCHES = 8, 14 * 14  # pairs of frames in a clip, and patches in a pair
 TIME, SPACE = "time", "space"
 ENCODER_PREFIX = "vfeat_extractor."
+PRETRAINED_ENCODER = "v_encoder"  # its name in the authors' checkpoints of the first training stage
 # The checkpoint also holds the audio encoder, the synchronization module, and an unused 2D patch embedding.
 UNUSED_PREFIXES = ("afeat_extractor.", "vproj.", "aproj.", "transformer.", f"{ENCODER_PREFIX}patch_embed.")
 
 
 def load(path: Path) -> nn.Module:
-    """Load the visual encoder from a checkpoint of the full model."""
+    """Load the visual encoder from a checkpoint of the full model, or of its contrastive pretraining."""
     model = build_without_init(VisualEncoder)
+    state = read_checkpoint(path)
+    if has_component(state, PRETRAINED_ENCODER) and not has_component(state, "vfeat_extractor"):
+        state = {name: tensor for name, tensor in state.items() if f"{PRETRAINED_ENCODER}.patch_embed." not in name}
+        load_state_dict_strict(model, state, path)  # finds the encoder by its prefix
+        return WithHead(model, head=None)
     shapes = {ENCODER_PREFIX + name: tensor.shape for name, tensor in model.state_dict().items()}
-    prefix, state = select_backbone(read_checkpoint(path), shapes, path)
+    prefix, state = select_backbone(state, shapes, path)
     state = {
         name: tensor for name, tensor in strip_prefix(state, prefix).items() if not name.startswith(UNUSED_PREFIXES)
     }
