@@ -130,7 +130,7 @@ doctor: $(READY)
 	$(BIN)/video-features doctor $(FEATURE)
 
 test-published: $(READY)
-	PYTHONPATH=tests $(BIN)/python -m support.published_figures
+	$(BIN)/video-features doctor --published
 
 # The site is in site/. Warnings, such as a broken link, are errors.
 docs: $(READY)

@@ -8,9 +8,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 import yaml
 
+from video_features.cli.main import cli
 from video_features.models import registry
 
 ROOT = Path(__file__).parents[1]
@@ -35,9 +37,12 @@ def make(*arguments):
 @pytest.mark.parametrize("command", list_commands())
 def test_step_calls_something_that_exists(command):
     program, *arguments = shlex.split(command)
-    assert program in ("make", "pytest", "python")
+    assert program in ("make", "pytest", "python", "video-features")
     if program == "make":
         assert make("--dry-run", *arguments)
+    elif program == "video-features":
+        name, *options = arguments
+        cli.get_command(click.Context(cli), name).make_context(name, options)  # raises for an unknown option
     elif program == "python":
         assert (ROOT / arguments[0]).is_file()
     else:

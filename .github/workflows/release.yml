@@ -29,8 +29,25 @@ jobs:
           path: dist/
           if-no-files-found: error
 
-  publish:
+  # The wheel must reproduce the features that v-iashin/video_features has published.
+  parity:
     needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - uses: actions/download-artifact@v5
+        with:
+          name: dist
+          path: dist/
+      - run: python -m pip install uv
+      - run: uv pip install --system --torch-backend cpu dist/*.whl
+      - run: video-features doctor --published
+
+  publish:
+    needs: parity
     runs-on: ubuntu-latest
     timeout-minutes: 10
     environment: pypi

@@ -59,6 +59,18 @@ jobs:
       - run: python -m pip install uv
       - run: make test-published
 
+  published-macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python -m pip install uv
+      - run: uv pip install --system .
+      - run: video-features doctor --published --device cpu  # in a virtual machine, MPS may not be able to allocate memory
+
   newest:
     runs-on: ubuntu-latest
     timeout-minutes: 90
