@@ -103,7 +103,8 @@ def report_published(cases: Sequence[PublishedCase], device: Device) -> bool:
     verdicts = [result.verdict for result in results]
     num_passed, num_failed = verdicts.count("ok"), verdicts.count("FAILED")
     click.echo(f"{num_passed} passed, {num_failed} failed, {verdicts.count('not checked')} not checked")
-    if num_failed:
+    has_own_weights = any("weights" in case.settings for case in cases)
+    if num_failed and not has_own_weights:
         click.echo("Please paste this output into a bug report.")
     return num_passed == len(results)
 
@@ -166,10 +167,13 @@ def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) ->
         features = extractor.extract(source, source_fps=source_fps, end_seconds=sample.end_seconds)
         elapsed_seconds = time.perf_counter() - started
         errors.append(case.measure_error(features, sample.expected))
+    runtime = ", ".join(dict.fromkeys(runner.runtime.name for runner in runners))
+    if extractor.placement(device).tf32:
+        runtime += ", TF32"
     return Measurement(
         error=float(np.max(errors)),
         tolerance=case.get_tolerance(is_fast=mode.is_fast),
-        runtime=", ".join(dict.fromkeys(runner.runtime.name for runner in runners)),
+        runtime=runtime,
         speed=float(features.end_seconds[-1]) / elapsed_seconds,
     )
 
