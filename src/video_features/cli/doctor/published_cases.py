@@ -128,6 +128,7 @@ class LogitsCase(PublishedCase):
         return np.array(list(self.logits.values()))
 
     def measure_error(self, features: Features, expected: Array) -> float:
+        assert features.predictions is not None
         top_logits: dict[str, float] = {}
         for entry in features.predictions[self.feature][0].classes:
             first_synonym = entry.label.partition(",")[0]
