@@ -3,7 +3,7 @@
     python benchmarks/fast.py [embeddings] [flow] [speech] [shots]
 
 The formats are simulated (tests/support/mocks/simulated_precision.py), so the results do not depend on the hardware,
-and say nothing about speed. Needs the environment of `make test`, and the Debian packages of speech_recordings.py.
+and say nothing about speed. Needs the environment of `make test`, and Debian's asterisk-core-sounds-en-g722.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import argparse
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from importlib import metadata
 from pathlib import Path
 from typing import Any
@@ -40,7 +40,7 @@ FRAME_MODELS = (
 )
 WHISPERS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 AUDIO_MODELS = (*WHISPERS, "facebook/wav2vec2-base-960h", "facebook/w2v-bert-2.0")
-RAFT_SMALL = TESTS / "golden/raft_small/raft-small.pth"
+SPEECH_SECONDS = 8
 FOOTAGE = ("bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4")
 # Uncut takes: the video, the first frame and the number of frames.
 TAKES = (
@@ -61,34 +61,39 @@ def embed(extractor: Extractor, videos: Sequence[Path | Video]) -> npt.NDArray[n
 
 
 def write_speech(path: Path) -> None:
-    sentences = [speech_recordings.decode(file) for file, _ in speech_recordings.prompts("en")[::20][:5]]
-    speech_recordings.write_wav(path, np.concatenate(sentences))
+    file = speech_recordings.SHARE / f"asterisk/sounds/{speech_recordings.VOICES['en']}/demo-congrats.g722"
+    speech_recordings.write_wav(path, speech_recordings.decode(file)[: SPEECH_SECONDS * speech_recordings.RATE])
 
 
 def write_i3d(path: Path) -> None:
     torch.save(convert_flax_checkpoint(find_flax_checkpoint()), path)
 
 
-def iter_embedding_cases() -> Iterator[tuple[str, Extractor, list[Path]]]:
-    """Yield a label, an extractor and its inputs, for each checkpoint."""
+def list_embedding_cases() -> dict[str, tuple[str, dict[str, Any], list[Path]]]:
+    """Return the feature, the settings and the inputs for each checkpoint."""
     videos = [harness.footage(name) for name in FOOTAGE]
+    speech = [harness.cached("sentences.wav", write_speech)]
     sampling = {"fps": 0.5, "batch_size": 8}
-    for model in FRAME_MODELS:
-        yield model, load_on_cpu(model, **sampling), videos
     torchvision_weights = hf_hub_download("timm/resnet50.tv_in1k", "model.safetensors")  # IMAGENET1K_V1
-    yield "resnet", load_on_cpu("resnet", weights=torchvision_weights, **sampling), videos
     i3d = {"checkpoint": "tfhub", "streams": "rgb", "weights": harness.cached("tfhub_i3d.pt", write_i3d)}
-    yield "i3d", load_on_cpu("i3d", stack_size=16, step_size=128, **i3d), videos
-    yield "xclip", load_on_cpu("xclip", step_size=128), videos
-    yield "vjepa2", load_on_cpu("vjepa2", stack_size=4, step_size=256), videos
-    yield "embeddinggemma", load_on_cpu("embeddinggemma", modality="frames", extraction_total=1), videos[:2]
-    for model in AUDIO_MODELS:
-        yield model, load_on_cpu("hf_audio", model=model), [harness.cached("sentences.wav", write_speech)]
+    return {
+        **{model: (model, sampling, videos) for model in FRAME_MODELS},
+        "resnet": ("resnet", {"weights": torchvision_weights, **sampling}, videos),
+        "i3d": ("i3d", {"stack_size": 16, "step_size": 128, **i3d}, videos),
+        "xclip": ("xclip", {"extraction_total": 8}, videos),
+        "vjepa2": ("vjepa2", {"stack_size": 4, "extraction_total": 4}, videos[:2]),
+        "embeddinggemma": ("embeddinggemma", {"modality": "frames", "extraction_total": 1}, videos[:1]),
+        **{model: ("hf_audio", {"model": model}, speech) for model in AUDIO_MODELS},
+    }
 
 
-def compare_embeddings() -> None:
+def compare_embeddings(models: Sequence[str] | None) -> None:
+    """Print the largest ‖rounded − exact‖ / ‖exact‖ of an embedding."""
+    cases = list_embedding_cases()
     rows = []
-    for label, extractor, videos in iter_embedding_cases():
+    for label in models or cases:
+        feature, settings, videos = cases[label]
+        extractor = load_on_cpu(feature, **settings)
         exact = embed(extractor, videos)
         cells = dict.fromkeys(FORMATS, "–")
         for number_format in FORMATS:
@@ -104,9 +109,9 @@ def compare_embeddings() -> None:
     harness.print_table(["model", *FORMATS, "largest product"], rows)
 
 
-def compare_flow() -> None:
+def compare_flow(weights: Path | None) -> None:
     """Print the endpoint error of RAFT-small in TF32. Its correlation is its only product that is no convolution."""
-    extractor = load_on_cpu("raft", finetuned_on="raft_small", weights=RAFT_SMALL, side_size=256)
+    extractor = load_on_cpu("raft", finetuned_on="raft_small", weights=weights, side_size=256)
     pairs = [
         Video(harness.footage(name), start_seconds=start, end_seconds=start + 0.09)
         for name in FOOTAGE
@@ -188,17 +193,26 @@ def compare_shots() -> None:
     )
 
 
-CASES = {"embeddings": compare_embeddings, "flow": compare_flow, "speech": compare_speech, "shots": compare_shots}
+CASES = ("embeddings", "flow", "speech", "shots")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, all")
-    cases = parser.parse_args().cases or list(CASES)
+    parser.add_argument("--models", nargs="+", help="the rows of `embeddings` to measure; by default, all")
+    parser.add_argument("--raft-small", type=Path, metavar="FILE", help="by default, torchvision's weights")
+    arguments = parser.parse_args()
+    cases = arguments.cases or CASES
     if unknown := set(cases) - set(CASES):
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(CASES)}")
-    for name in cases:
-        CASES[name]()
+    if "embeddings" in cases:
+        compare_embeddings(arguments.models)
+    if "flow" in cases:
+        compare_flow(arguments.raft_small)
+    if "speech" in cases:
+        compare_speech()
+    if "shots" in cases:
+        compare_shots()
 
 
 if __name__ == "__main__":
