@@ -155,6 +155,7 @@ def extract(
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
     recursive: bool = DEFAULT,
     source_fps: float | str | None = DEFAULT,
+    column_map: Mapping[str, str] | str | None = DEFAULT,
     output: str | PathLike[str] | None = DEFAULT,
     format: OutputFormat | str | None = DEFAULT,
     overwrite: bool = DEFAULT,
@@ -219,6 +220,7 @@ def extract(
         dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
         recursive: Whether to process all videos in each input folder and its subfolders.
         source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
+        column_map: The columns of the table `segments`, if they cannot be guessed. See `read_list`.
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
@@ -283,6 +285,7 @@ def extract(
         dtype=dtype,
         recursive=recursive,
         source_fps=source_fps,
+        column_map=column_map,
         output=output,
         format=format,
         overwrite=overwrite,
@@ -427,7 +430,7 @@ def load(
     names, settings = open_models([feature], settings | _drop_defaults(transform=transform))
     settings = _rename_to_settings(settings, names)
     # Settings of a whole run, such as `output`, do not belong to an extractor.
-    misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
+    misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe", "column_map"})
     if misplaced:
         if misplaced == {"source_fps"}:
             hint = "give it with the video: load(…).extract(video, source_fps=…)"
@@ -436,6 +439,7 @@ def load(
         names_text = join_messages(" or ", map(Setting, sorted(misplaced)))
         raise SettingsError(Message("load does not take {}", names_text), hints=[hint])
     request = Request.from_settings(names, {**settings, "device": device, "show_pred": show_pred})
+    request, _ = request.share_column_map()
     # Worker processes reload files such as the checkpoint, perhaps after the working directory has changed.
     features = {
         name: with_absolute_paths(request.get_feature(name), feature_settings)
@@ -483,6 +487,7 @@ def plan(
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
     recursive: bool = DEFAULT,
     source_fps: float | str | None = DEFAULT,
+    column_map: Mapping[str, str] | str | None = DEFAULT,
     **settings: Any,
 ) -> Iterator[Plan]:
     """Predict the output shapes of `extract` without extracting any features, like `--dry-run`.
@@ -536,6 +541,7 @@ def plan(
         dtype=dtype,
         recursive=recursive,
         source_fps=source_fps,
+        column_map=column_map,
     )
     return plan_videos(_create_request(features, settings, paths))
 
@@ -654,7 +660,9 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
     if features and loaded:
         # The run inherits the `device`, `show_pred` and `recipe` with which the extractors were loaded.
         keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
-    return Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
+    request = Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
+    request, _ = request.share_column_map()
+    return request
 
 
 def _check_not_swapped(feature: object, texts: object) -> None:

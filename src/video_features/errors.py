@@ -125,10 +125,10 @@ def one_line_message(error: BaseException) -> str:
     If the message is empty, the name of the exception's type is returned.
     """
     text = redact_urls(" ".join(str(error).split())) or type(error).__name__
-    return _shorten(text, MAX_MESSAGE_CHARACTERS)
+    return shorten(text, MAX_MESSAGE_CHARACTERS)
 
 
-def _shorten(text: str, length: int) -> str:
+def shorten(text: str, length: int) -> str:
     return text if len(text) <= length else f"{text[:length]} …"
 
 
@@ -294,7 +294,7 @@ def short_repr(value: object) -> str:
         text = repr(value)
     except ValueError:  # Python refuses to format integers with thousands of digits
         return f"a {type(value).__name__} that is too long to show"
-    return _shorten(text, MAX_REPR_CHARACTERS)
+    return shorten(text, MAX_REPR_CHARACTERS)
 
 
 def failure_category(reason: str, location: str) -> Message:

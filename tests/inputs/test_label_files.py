@@ -82,7 +82,7 @@ REGIONS = [{"start": 1, "end": 2, "labels": ["walk"]}]
         (json.dumps({"filename": "a.mp4", "chapters": [{"start_time": 0.0, "end_time": 1}]}), "nested in 'chapters'"),
         (json.dumps({"a.mp4": {"duration": 2, "timestamps": [[0, 1], [1, 2]]}}), "nested in 'timestamps'"),
         ("path,actions\na.mp4,open;close", "no start or end column"),
-        ("name,start,end\na,0,1\nb,1,2", "none that names videos"),
+        ("name,start,end\na,0,1\nb,1,2", "no column that names videos"),
         ("NaN\t0.6\twalk\n1.0\t1.4\trun", "line 1: expected a start and an end"),
         ("label,start,end\nwalk,0,1\nTotal,,", "line 3: .* neither a start nor an end"),
         ("WEBVTT\n", "has no segments"),

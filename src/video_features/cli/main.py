@@ -34,6 +34,7 @@ from .resources.weights import weights
 from .runs.config import config
 from .runs.export import convert, push
 from .runs.extract import CONTEXT_SETTINGS, extract
+from .runs.option_groups import column_map_option
 from .runs.status import status
 
 PROGRAM = "video-features"
@@ -107,6 +108,7 @@ for command in COMMANDS:
     multiple=True,
     help="Show a table of time ranges, such as labels or predictions, on the timeline. Can be repeated.",
 )
+@column_map_option
 @click.option(
     "-o",
     "--output",
@@ -123,6 +125,7 @@ def view(
     port: int | None,
     host: str,
     segments: tuple[str, ...],
+    column_map: str | None,
     output: str | None,
     video: str | None,
 ) -> None:
@@ -138,7 +141,7 @@ def view(
         target = parse_location(output)
         if not isinstance(target, Path):
             raise SettingsError(Message("{output}: expected a local folder; upload the page afterward", output=target))
-        page = export_viewer(folder, target, video, segments=segments)
+        page = export_viewer(folder, target, video, segments=segments, column_map=column_map)
         click.echo(f"{page}: open this file in a browser")
         return
     from ..viewer.serve import serve
@@ -148,7 +151,7 @@ def view(
         if open_browser:
             click.launch(address)
 
-    serve(folder, host=host, port=port, announce=announce, segments=segments)
+    serve(folder, host=host, port=port, announce=announce, segments=segments, column_map=column_map)
 
 
 @cli.command(short_help="List the benchmark recipes, or describe one.")

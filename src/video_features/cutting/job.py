@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import asdict, replace
 from functools import cache, partial
@@ -72,6 +72,7 @@ def cut(
     source_fps: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
     progress: bool = True,
 ) -> list[Clip]:
     """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
@@ -106,6 +107,7 @@ def cut(
             this folder.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
+        column_map: The columns of the table's file, if they cannot be guessed. See `read_list`.
         progress: Show a progress bar on standard error.
 
     Returns:
@@ -129,7 +131,16 @@ def cut(
         deinterlace=deinterlace,
         background=background,
     )
-    job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root, precut=precut)
+    job = CutJob(
+        table,
+        output,
+        settings,
+        overwrite=overwrite,
+        prune=prune,
+        video_root=video_root,
+        precut=precut,
+        column_map=column_map,
+    )
     observer = ProgressObserver(job.num_sources) if progress else Observer()
     clips = dict(job.run(observer))
     failed = [clip for clip in clips.values() if clip.status == "failed"]
@@ -156,6 +167,7 @@ class CutJob:
         prune: bool = False,
         video_root: str | os.PathLike[str] | None = None,
         precut: bool | None = None,
+        column_map: Mapping[str, str] | str | None = None,
     ) -> None:
         """Read the table, and plan one task per clip, grouped by source video. Nothing is written yet."""
         check_not_empty(Setting("output"), os.fspath(output))
@@ -166,7 +178,7 @@ class CutJob:
                 hints=["upload the clips afterward"],
             )
         self.folder = folder
-        self.rows = read_rows(table, settings.source_fps, video_root, precut)
+        self.rows = read_rows(table, settings.source_fps, video_root, precut, column_map)
         self._settings = settings
         self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,11 @@ TableInput = PathLike | SegmentRow | Iterable[SegmentRow]
 
 
 def read_rows(
-    table: TableInput, source_fps: float | None, video_root: PathLike | None, precut: bool | None = None
+    table: TableInput,
+    source_fps: float | None,
+    video_root: PathLike | None,
+    precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
 ) -> Sequence[SegmentRow]:
     """Return a table's rows, with their paths resolved against `video_root`. Raises SettingsError if it is invalid.
 
@@ -33,7 +37,9 @@ def read_rows(
     """
     root = None if video_root is None else VideoRoot(os.fspath(video_root))
     if isinstance(table, str | os.PathLike):
-        rows = _read_file(os.fspath(table), source_fps, video_root, precut)
+        rows = _read_file(os.fspath(table), source_fps, video_root, precut, column_map)
+    elif column_map:
+        raise SettingsError(Message("{column_map} needs a table in a file"))
     else:
         rows = _list_rows(table, root)
         if precut:
@@ -57,7 +63,11 @@ def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None
 
 
 def _read_file(
-    file: str, source_fps: float | None, video_root: PathLike | None, precut: bool | None
+    file: str,
+    source_fps: float | None,
+    video_root: PathLike | None,
+    precut: bool | None,
+    column_map: Mapping[str, str] | str | None,
 ) -> Sequence[SegmentRow]:
     location = display_location(file)
     if file and os.path.isdir(file):  # noqa: PTH112  # returns False where Path.is_dir() would raise
@@ -67,7 +77,7 @@ def _read_file(
         )
     if has_media_suffix(file):
         raise SettingsError(f"{location}: expected a table; list this file in a CSV with {','.join(SEGMENT_COLUMNS)}")
-    return read_segment_table(file, source_fps, video_root, precut=precut)
+    return read_segment_table(file, source_fps, video_root, precut=precut, column_map=column_map)
 
 
 def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None) -> Sequence[SegmentRow]:

@@ -17,7 +17,7 @@ import math
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import PurePath
 from typing import Any
@@ -32,6 +32,7 @@ from ..outputs.readers.videos.saved_videos import SavedVideo, split_path
 from ..outputs.readers.videos.video_names import Match, VideoNames, describe_file, list_stems
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
+from ..settings.column_map import ColumnMap
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path, canonical_location, display_location, get_address, is_remote
 from ..storage.paths.member_paths import get_holding_file
@@ -54,6 +55,7 @@ def read_segment_table(
     *,
     allow_names: bool = False,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
 ) -> SegmentTable:
     """Read a table of time ranges with its further columns: CSV, JSON, Parquet, .xlsx, EDL, subtitles or labels.
 
@@ -68,11 +70,12 @@ def read_segment_table(
         allow_names: Accept the names or IDs of videos as paths, even if there are no such files.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
+        column_map: The columns of the table, if they cannot be guessed. See `read_list`.
 
     Raises:
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
-    entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut))
+    entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut, column_map))
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
     spellings = _type_columns(records, is_untyped=is_untyped)
@@ -177,10 +180,10 @@ class SegmentFile:
         fits_any_video: Whether a label file applies to any video, instead of only the video with the same stem.
     """
 
-    def __init__(self, file: str, source_fps: float | None = None) -> None:
+    def __init__(self, file: str, source_fps: float | None = None, column_map: ColumnMap | None = None) -> None:
         """Read the segments of a table or label file, and index them by video name. Raises SettingsError."""
         try:
-            videos, self.is_label_file = read_segments(file, source_fps)
+            videos, self.is_label_file = read_segments(file, source_fps, column_map)
         except SettingsError as error:
             if is_remote(file) or path_exists(os.path.expanduser(file)):  # noqa: PTH111  # never raises
                 raise

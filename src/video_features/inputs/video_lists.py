@@ -12,7 +12,7 @@ import logging
 import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from io import BufferedReader, BytesIO
@@ -28,12 +28,14 @@ from ..errors import (
     escape_unprintable,
     pluralize,
     short_repr,
+    shorten,
 )
 from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
-from ..messages import Hint, Message, either
+from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
+from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage import open_storage
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
@@ -60,7 +62,9 @@ from .tables.cells import (
     parse_cell_timecode,
     parse_time_pair,
     path_exists,
+    try_parse_time,
 )
+from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, format_columns
 from .tables.columns import (
     PATH_ROLES,
     VIDEO_PAGE_URL,
@@ -84,7 +88,9 @@ from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbo
 log = logging.getLogger(__name__)
 
 TIME_ROLES = {"start", "end", "length"}
+NO_TIME = Decimal(-1)  # tables of clips, such as those of PHOENIX-2014T, list this start and end
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
+MAX_QUOTED_CHARACTERS = 300
 ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration: half of a timecode's 24-hour cycle
 PRECUT_MESSAGE = Message(
     "some files are already cut: each is as long as its time range, and that range extends past the end of the file, "
@@ -107,7 +113,12 @@ class _Entry(NamedTuple):
         """Return the row without the cells that hold its path and times."""
         used = {*SEGMENT_COLUMNS, "", *(self.columns.get(role) for role in ("path", "start", "end", "id"))}
         cells = {column: cell for column, cell in self.row.cells.items() if column not in used}
-        return {"id": self.video.id, **cells} if "id" in self.columns else cells
+        if "label" in self.columns:
+            cells["label"] = self.row.cells[self.columns["label"]]
+        if "id" in self.columns:
+            cells.pop("id", None)  # a mapped column takes its place
+            return {"id": self.video.id, **cells}
+        return cells
 
 
 class ListedVideos(list[Video]):
@@ -124,6 +135,7 @@ def read_list(
     source_fps: float | None = None,
     *,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
 ) -> list[Video]:
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
@@ -136,11 +148,14 @@ def read_list(
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
+        column_map: The table's columns, if they cannot be guessed: `{"path": "video-name", "start_seconds": "t-init"}`,
+            or text as for `--column-map`. The keys are `path`, `id`, `label`, `fps`, and times with their unit, such as
+            `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
     """
-    return list(iter_list(file, video_root, source_fps, precut=precut))
+    return list(iter_list(file, video_root, source_fps, precut=precut, column_map=column_map))
 
 
 def iter_list(
@@ -150,6 +165,7 @@ def iter_list(
     *,
     precut: bool | None = None,
     uses_columns: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read.
 
@@ -160,7 +176,9 @@ def iter_list(
     if not name.strip():
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
-    reader = _ListReader(name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns))
+    reader = _ListReader(
+        name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns), column_map=column_map
+    )
     entries = _read_entries(name, reader, where)
     if uses_columns is False:
         yield from _without_columns(entries)
@@ -203,22 +221,25 @@ def iter_annotated_videos(
     source_fps: float | None,
     allow_names: bool,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times."""
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
-    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names, precut=precut)
+    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names, precut=precut, column_map=column_map)
     for entry in _read_entries(name, reader, display_location(name)):
         yield entry.video, entry.row._replace(cells=entry.get_other_cells())
 
 
-def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
+def read_segments(file: str, source_fps: float | None, column_map: ColumnMap | None) -> tuple[list[Video], bool]:
     """Return the rows of a `--segments` file, and whether the file lacks video names, as subtitles do.
 
     Raises SettingsError if the time ranges cannot be read.
     """
-    reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True, precut=False)
+    reader = _ListReader(
+        file, None, source_fps, needs_times=True, allow_names=True, precut=False, column_map=column_map
+    )
     where = Message("{segments}", segments=display_location(file))
     videos = [entry.video for entry in _read_entries(file, reader, where)]
     return videos, reader.is_label_file
@@ -230,7 +251,7 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     if not videos or any(URL_PREFIX.match(path) or is_absolute_anywhere(path) or path_exists(path) for path in paths):
         return
     first = videos[0].path
-    cause = f"{file}: no such file as {first}, nor any other in the list"
+    cause = f"{file}: no such file as {shorten(first, MAX_QUOTED_CHARACTERS)}, nor any other in the list"
     if isinstance(videos, ListedVideos) and videos.root is not None:
         raise MediaError(
             cause,
@@ -252,12 +273,12 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
 def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
     """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
-        rows = read_embedded_rows(name, has_root=reader.has_root)
+        rows = None if "path" in reader.column_map else read_embedded_rows(name, has_root=reader.has_root)
         if rows is not None:
             yield from reader.iter_entries(rows)
             return
         with _open(name) as opened:
-            yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name, reader.fields))
+            yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader))
     except (SettingsError, OutputError) as error:
         raise SettingsError(Message("{}: {}", where, error)) from None
     except UnicodeError as error:
@@ -279,22 +300,20 @@ def _open(name: str) -> contextlib.AbstractContextManager[Any]:
     return Path(name).expanduser().open("rb")
 
 
-def _read_rows(opened: Any, is_name: Callable[[str], bool], fields: Sequence[str]) -> Iterable[TableRow]:
-    """Choose the reader by the file's first bytes. `is_name` checks whether a text names an existing file.
-
-    `fields` are the column names in a `video_root` pattern.
-    """
+def _read_rows(opened: Any, reader: _ListReader) -> Iterable[TableRow]:
+    """Choose the file format by the first bytes."""
+    is_name, fields, column_map = reader.is_name, reader.fields, reader.column_map
     if not isinstance(opened, BufferedReader):  # sys.stdin was replaced by a text stream
-        return read_text_rows(opened, is_name, fields=fields)
+        return read_text_rows(opened, is_name, fields=fields, column_map=column_map)
     first_bytes = opened.peek(8)
     if first_bytes.startswith(b"PK\x03\x04"):  # a ZIP archive, as an .xlsx file is
-        return read_workbook_rows(BytesIO(opened.read()), is_name, fields)
+        return read_workbook_rows(BytesIO(opened.read()), is_name, fields, column_map)
     if first_bytes.startswith(b"PAR1\x15"):  # Parquet; the fifth byte rules out a text that starts with "PAR1"
         return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if first_bytes.startswith(signature):
             raise SettingsError(message)
-    return read_text_rows(open_as_text(opened), is_name, fields=fields)
+    return read_text_rows(open_as_text(opened), is_name, fields=fields, column_map=column_map)
 
 
 class _ListReader:
@@ -315,8 +334,10 @@ class _ListReader:
         allow_names: bool = False,
         precut: bool | None = None,
         uses_columns: bool = False,
+        column_map: Mapping[str, str] | str | None = None,
     ) -> None:
         self._file = file
+        self.column_map = parse_column_map(column_map)
         self._uses_columns = uses_columns
         self._needs_times = needs_times
         self._allow_names = allow_names
@@ -414,10 +435,14 @@ class _ListReader:
 
     def _parse_rows(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Convert rows to entries, after rewriting the tables of LeRobot, BORIS and Charades as plain segments."""
-        if not self.fields:
+        if not self.fields and "path" not in self.column_map:
             rows = convert_episodes(rows, self._file, None if self._root is None else self._root.text)
         boris = BorisConverter(lambda row, column: self._find_path({"path": column}, row.cells), self._warn)
-        rows = unpack_ranges(boris.convert(self._skip_repeated_headers(rows)), self._warn)
+        rows = boris.convert(self._skip_repeated_headers(rows))
+        if self.column_map:
+            self.column_map, rows = fit_column_map(self.column_map, rows, self._warn)
+        if not self.column_map.has_times:
+            rows = unpack_ranges(rows, self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
             yield from self._parse_group(group, sample_size)
@@ -428,13 +453,15 @@ class _ListReader:
         columns = None  # {role: column name}, such as {"start": "onset"}
         for row in chain(sample, rows):
             try:
-                nested_column = find_nested_column(row.cells)
+                nested_column = None if self.column_map.has_times else find_nested_column(row.cells)
                 if nested_column and self._needs_times:
-                    raise SettingsError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
+                    raise ColumnError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
                 if columns is None:
                     columns = self._assign_columns([sampled.cells for sampled in sample])
                     self._has_decimal_commas = _uses_decimal_commas(sample, columns)
                 video = self._to_video(columns, row)
+            except ColumnError as error:
+                raise SettingsError(Message("{}: {}", row.place, error.explain(row.cells, self.column_map))) from None
             except SettingsError as error:
                 raise SettingsError(Message("{}: {}", row.place, error)) from None
             if nested_column:  # as in ActivityNet's annotations, whose features cover entire videos
@@ -448,33 +475,35 @@ class _ListReader:
             else:
                 yield row
 
-    def _find_labeled_video(self, names: Iterable[str]) -> str:
+    def _is_label_table(self, names: Collection[str]) -> bool:
+        unmapped = [name for name in names if name not in self.column_map.values()]
+        return is_label_table([*self.column_map, *unmapped])
+
+    def _find_labeled_video(self, names: Collection[str]) -> str:
         """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv.
 
-        `names` are the table's column names. Raises SettingsError if no video is found.
+        `names` are the table's column names. Raises ColumnError if no video is found.
         """
         stems = video_stems(self._file)  # ["talk.en", "talk"] for talk.en.vtt
         remedy = ""
-        if is_label_table(names):
+        # Otherwise, an unknown column may name the videos, so only an existing video shows that there is just one.
+        has_only_labels = self._is_label_table(names)
+        if has_only_labels or self.column_map.has_times:
             # The bare name is enough if only the table's times are used, or if a `video_root` pattern builds the path.
-            if self._needs_times or self.fields:
+            if has_only_labels and (self._needs_times or self.fields):
                 return stems[-1]
             if self._root is not None and has_media_suffix(self._root.text) and not Path(self._root.text).is_dir():
                 return self._root.text  # `video_root` is the video itself
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video
-            if self._allow_names:  # the video will not be opened
+            if has_only_labels and self._allow_names:  # the video will not be opened
                 return stems[-1]
             location = display_location(folder)
             remedy = Message(
                 ", and no video {}.* in {}", stems[-1], location, hints=[Hint("give the video as {video_root}")]
             )
-        listed = short_repr(", ".join(names))
-        expected = "path,start_seconds,end_seconds,id"
-        raise SettingsError(
-            Message("expected columns such as {}; found none that names videos among {}{}", expected, listed, remedy)
-        )
+        raise ColumnError(Message("found no column that names videos{}", remedy), PATH_KEYS)
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
         """Return {role: column name}, such as {"path": "file", "start": "onset"}. Warn if a time column is missing.
@@ -482,24 +511,32 @@ class _ListReader:
         `self.fields` are the column names in a `video_root` pattern. If neither a column nor the pattern names the
         videos, the table describes a single video, which is stored in `_labeled_video`.
         """
-        columns = assign_columns(rows, has_root=self.has_root, fields=self.fields)
+        columns = assign_columns(rows, self.column_map, has_root=self.has_root, fields=self.fields)
         if "path" in columns:
-            if not self.fields:
+            if not self.fields and "path" not in self.column_map:
                 _check_no_folder_column(rows[0], columns["path"])
         elif not self._labeled_video:
-            pattern_names_videos = bool(self.fields) and not is_label_table(rows[0])
+            pattern_names_videos = bool(self.fields) and not self._is_label_table(rows[0])
             if not pattern_names_videos:
                 self._labeled_video = self._find_labeled_video(rows[0])
 
-        pattern_has_times = any(column_role(field) in TIME_ROLES for field in self.fields)
+        pattern_has_times = any(
+            field in self.column_map.units or column_role(field) in TIME_ROLES for field in self.fields
+        )
         if pattern_has_times and self._precut is not False:
             self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
-            return {role: name for role, name in columns.items() if role in ("path", "id")}
+            return {role: name for role, name in columns.items() if role in ("path", "id", "label")}
         return self._complete_time_columns(rows, columns)
 
     def _complete_time_columns(self, rows: list[dict[str, Any]], columns: dict[str, str]) -> dict[str, str]:
         """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
         if "start" in columns and ("end" in columns or "length" in columns):
+            return columns
+        if self.column_map.has_times:
+            if "start" not in columns and not self._precut:
+                self._warn(Message("{column_map} names no start, so each segment starts at 0 s"))
+            elif not self._precut:
+                self._warn(Message("{column_map} names no end, so each segment extends to the end of its video"))
             return columns
         range_column, unknown_columns = inspect_other_columns(rows, columns)
         if "start" in columns and not self._precut:  # files that are already cut need no end
@@ -510,9 +547,11 @@ class _ListReader:
         if range_column:
             return columns | {"start": range_column, "end": range_column}
         if unknown_columns and not self._uses_columns:
-            self._warn(
-                f"ignoring unknown columns: {', '.join(unknown_columns)} (for segments: start_seconds, end_seconds)"
+            hint = Hint(
+                "if they are times, name them with {column_map}", column_map="start_seconds=COLUMN,end_seconds=COLUMN"
             )
+            listed = shorten(", ".join(unknown_columns), MAX_QUOTED_CHARACTERS)
+            self._warn(Message("ignoring unknown columns: {}", listed, hints=[hint]))
         return columns
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
@@ -527,6 +566,8 @@ class _ListReader:
                 self._warn("not UTF-8, read as Windows-1252")
         try:
             start, end = self._parse_times(columns, row, path)
+        except ColumnError as error:
+            raise ColumnError(Message("{}: {}", path, error), error.keys) from None
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", path, error)) from None
         # If the video is missing, `video_root` may have a file cut to this range, such as ID_000117_000127.mp4.
@@ -551,7 +592,7 @@ class _ListReader:
         if not column:
             return path
         if not path or isinstance(cells[column], (list, dict)):
-            raise SettingsError(f"expected a path in the column {column}, found {short_repr(cells[column])}")
+            raise ColumnError(f"expected a path in the column {column}, found {short_repr(cells[column])}", PATH_KEYS)
         if path == column and len(cells) > 1:  # a plain list's first line may have been taken for a header
             raise SettingsError(f"{path} is also the name of a column; if this is a list, add the header line `path`")
         if self._root is not None:
@@ -560,16 +601,16 @@ class _ListReader:
         return path
 
     def _check_names_file(self, path: str, column: str) -> None:
-        """Raise SettingsError if a path cell holds a web page or a bare video ID, which cannot be opened."""
+        """Raise ColumnError if a path cell holds a web page or a bare video ID, which cannot be opened."""
         if VIDEO_PAGE_URL.match(path):
-            raise SettingsError(f"{path} is a web page, not a file; list the paths of the files instead")
+            raise ColumnError(f"{path} is a web page, not a file; list the paths of the files instead", PATH_KEYS)
         is_bare_id = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
         if is_bare_id and not self._allow_names:
             pattern = f"videos/{{{column}}}.mp4"
             hint = Hint(
                 "give the location of the files: {video_root}, or a pattern such as {}", pattern, video_root="videos"
             )
-            raise SettingsError(f"{path} is the name of a video, not a file", hints=[hint])
+            raise ColumnError(Message("{} is the name of a video, not a file", path, hints=[hint]), PATH_KEYS)
 
     def _parse_times(self, columns: dict[str, str], row: TableRow, path: str) -> tuple[float | None, float | None]:
         """Return a row's start and end in seconds, each None if absent.
@@ -577,6 +618,8 @@ class _ListReader:
         `columns` maps roles to column names, as in {"start": "onset"}.
         """
         cells = _get_time_cells(row, columns)
+        if self._precut and NO_TIME in map(try_parse_time, cells.values()):
+            return None, None
         fps = self._fps
         if "fps" in columns:
             fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
@@ -585,6 +628,8 @@ class _ListReader:
         if "path" not in columns and self.is_label_file and not times:
             raise SettingsError("this row has neither a start nor an end; remove it")
         start, end = times.get("start"), times.get("end")
+        if start == end == NO_TIME and self._precut is None:
+            raise SettingsError("the start and the end are -1", hints=[PRECUT_HINT])
         if "length" in times:
             if start is not None:
                 end = start + times["length"]
@@ -597,7 +642,8 @@ class _ListReader:
         self, cells: dict[str, Any], columns: dict[str, str], row: TableRow, path: str, fps: Decimal | None
     ) -> dict[str, Decimal]:
         """Convert {role: cell} to {role: seconds from the start of the video at `path`}."""
-        check_units({columns[role]: cell for role, cell in cells.items()})
+        if not self.column_map.has_times:
+            check_units({columns[role]: cell for role, cell in cells.items()})
         timecodes = {}
         for role in ("start", "end"):
             if timecode := parse_cell_timecode(cells.get(role)):
@@ -617,7 +663,7 @@ class _ListReader:
         self._seen_roles |= TIME_ROLES & columns.keys()
         if self._needs_times and not self._seen_roles:
             if len(row.cells) > 1:  # a table, not a plain list of paths
-                raise SettingsError(f"no start or end column among {short_repr(', '.join(row.cells))}; {CONVERT_HINT}")
+                raise ColumnError(f"no start or end column; if there is none, {CONVERT_HINT}")
             self._warn("it has no times, so each video is one segment")
         unreported = self._seen_roles - self._reported_roles
         if start is None and "start" in unreported:
@@ -639,12 +685,14 @@ class _ListReader:
         self._warn(f"{row.place}: {cause}; all such rows {consequence}")
 
     def _to_seconds(self, name: str, cell: Any, fps: Decimal | None) -> Decimal:
+        unit = self.column_map.units.get(name) or column_unit(name)
         try:
-            return parse_cell_seconds(cell, column_unit(name), fps, commas=self._has_decimal_commas)
+            return parse_cell_seconds(cell, unit, fps, commas=self._has_decimal_commas)
         except SettingsError as error:
             raise SettingsError(Message("{}={}: {}", name, cell, error)) from None
         except (ValueError, ArithmeticError):
-            raise SettingsError(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
+            error_type = SettingsError if self.column_map.has_times else ColumnError  # the guess may be wrong
+            raise error_type(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
 
 
 def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
@@ -656,16 +704,14 @@ def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
 
 
 def _check_no_folder_column(cells: dict[str, Any], path_column: str) -> None:
-    """Raise SettingsError if a table seems to split its paths into a folder column and a file name column."""
+    """Raise ColumnError if a table seems to split its paths into a folder column and a file name column."""
     if column_words(path_column) == {"path"} or "/" in cell_text(cells[path_column]):
         return
     for name in cells:
         if column_words(name) & {"folder", "dir", "directory"}:
             pattern = f"{{{name}}}/{{{path_column}}}"
-            raise SettingsError(
-                f"{name!r} may be the folder of {path_column!r}",
-                hints=[either(Hint("give {} as {video_root}", pattern), "remove it")],
-            )
+            hint = Hint("give {} as {video_root} if it is", pattern)
+            raise ColumnError(Message("{!r} may be the folder of {!r}", name, path_column, hints=[hint]), PATH_KEYS)
 
 
 def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:
@@ -678,7 +724,7 @@ def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:
         name, cell = columns["start"], cells["start"]
         pair = parse_time_pair(cell)
         if pair is None:
-            raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {cell!r}")
+            raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {short_repr(cell)}")
         return {"start": pair[0], "end": pair[1]}
     if "end" in cells:
         cells.pop("length", None)
@@ -713,7 +759,7 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
             return cell_text(cell)
     if column_role(field) in PATH_ROLES:
         return path
-    raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, short_repr(", ".join(cells))))
+    raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, format_columns(cells)))
 
 
 def _to_frame_number(timecode: Timecode, origin: Timecode, base: int) -> int:

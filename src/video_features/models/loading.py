@@ -32,6 +32,7 @@ from ..runtimes.base import building_models
 from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
+from ..settings.column_map import ColumnMap, parse_column_map
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
@@ -77,6 +78,7 @@ class LoadArguments(NamedTuple):
     reports_colors: bool = False
     recipe: str | None = None
     given_settings: Sequence[str] = ()
+    column_map: str | None = None
 
 
 def build_extractors(
@@ -84,6 +86,7 @@ def build_extractors(
     *,
     predict: bool,
     source_fps: float | None = None,
+    column_map: ColumnMap | None = None,
     feature_by_name: Mapping[str, str] | None = None,
     device: str | None = None,
     is_dry_run: bool = False,
@@ -110,7 +113,7 @@ def build_extractors(
         if segments is None:
             return extractor
         if segments not in SEGMENTING_FEATURES:
-            return extractor.changed(table=SegmentFile(segments, source_fps))
+            return extractor.changed(table=SegmentFile(segments, source_fps, column_map))
         segmenter = next(other for other in built if built[other].feature == SEGMENTING_FEATURES[segments])
         return extractor.changed(segmenter=connect_segments(segmenter))
 
@@ -178,7 +181,9 @@ def load_extractor(
     # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.
     reports_colors = extractor.vf_color_notice is not None
     recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
-    extras = (reports_colors, recipe, tuple(sorted(given)))
+    extras: list[Any] = [reports_colors, recipe, tuple(sorted(given))]
+    if run.column_map:
+        extras.append(str(run.column_map))
     restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run), *extras)
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
@@ -353,7 +358,10 @@ def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     for name, values in settings_by_name.items():
         features[name] = registry.family(feature_by_name[name]).Settings(**values)
 
-    extractors = build_extractors(features, predict=show_pred, feature_by_name=feature_by_name, device=device)
+    column_map = parse_column_map(loaded_with.column_map)
+    extractors = build_extractors(
+        features, predict=show_pred, column_map=column_map, feature_by_name=feature_by_name, device=device
+    )
     extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
     # `restore` is what the extractor is pickled as, and `load` runs on its first use.
     restore = partial(restore_extractor, feature, pickled_settings, *extras)
@@ -366,6 +374,12 @@ _rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
 
 def _raise(error: Exception, extractor: Extractor) -> None:
     raise error
+
+
+def list_segment_tables(features: Iterable[FeatureSettings]) -> set[str]:
+    """Return the files that these settings name as `segments`."""
+    names = map(_get_segments_setting, features)
+    return {name for name in names if name is not None and name not in SEGMENTING_FEATURES}
 
 
 def _get_segments_setting(settings: FeatureSettings) -> str | None:

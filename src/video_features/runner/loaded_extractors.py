@@ -122,7 +122,7 @@ def _has_name(model: object) -> bool:
 def add_run_settings(
     keywords: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor], *, has_other_features: bool
 ) -> dict[str, Any]:
-    """Return `keywords` plus the `device`, `show_pred` and `recipe` with which the extractors were loaded.
+    """Return `keywords` plus the `device`, `show_pred`, `column_map` and `recipe` of the loaded extractors.
 
     A run has only one value for each of these settings.
 
@@ -145,6 +145,9 @@ def add_run_settings(
         if settings.get(setting) not in (None, value):
             raise _conflict_error(first_name, Setting(setting, settings[setting]))
         settings[setting] = value
+    column_maps = {name: entry.arguments.column_map for name, entry in loaded.items() if entry.arguments.column_map}
+    if column_maps and settings.get("column_map") is None:
+        _, settings["column_map"] = _get_common_value("column_map", column_maps)
     # The run inherits a recipe only if all of its features were loaded with that recipe.
     recipes = {entry.arguments.recipe for entry in loaded.values()}
     if len(recipes) == 1 and not has_other_features:

@@ -16,6 +16,7 @@ from ..models.lookup import Selection, format_config_command, resolve_settings, 
 from ..models.registry import family, names, split
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
+from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import keep_given_settings
@@ -136,6 +137,24 @@ class Request:
         features = [self.get_feature(other) for other in self.features]
         return name if features.count(self.get_feature(name)) > 1 else str(self.get_feature(name))
 
+    def share_column_map(self, num_lists: int = 0) -> tuple[Request, ColumnMap | None]:
+        """Return the request with the `column_map` for its segment tables, and the map for its lists of videos.
+
+        Raises SettingsError if there is no table to apply the map to.
+        """
+        if self.run.column_map is None:
+            return self, None
+        from ..models.loading import list_segment_tables  # keeps --help fast
+
+        tables = list_segment_tables(self.features.values())
+        if not tables and not num_lists:
+            raise SettingsError(
+                Message("{column_map} needs a table"),
+                hints=[Hint("give it with {segments}, `extract --from-list` or `read_list`")],
+            )
+        column_map = self.run.column_map.for_tables(len(tables) + num_lists)
+        return replace(self, run=replace(self.run, column_map=column_map if tables else None)), column_map
+
     def with_segmenting_features(self) -> Request:
         """Add `shots` or `speech` if an extractor takes its segments from them."""
         from ..models.loading import add_segmenting_features  # keeps --help fast
@@ -162,6 +181,7 @@ class Request:
                 self.features,
                 predict=run.show_pred,
                 source_fps=run.source_fps,
+                column_map=run.column_map,
                 feature_by_name=self.feature_by_name,
                 device=run.device_names[0],
                 is_dry_run=is_dry_run,
@@ -305,12 +325,20 @@ def check_setting_name(
         raise SettingsError(f"{where}: {render(message, ConfigKeys(spellings))}")
 
 
+def list_run_settings(classes: Iterable[type[Any]]) -> set[str]:
+    """Return the names of the run's settings. A plug-in whose settings class declares `column_map` keeps that name."""
+    if any("column_map" in get_setting_names(cls) for cls in classes):
+        return RUN_SETTING_NAMES - {"column_map"}
+    return RUN_SETTING_NAMES
+
+
 def _split_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
     """Distribute the settings to the run and the extractors, and return the parsed settings of both."""
     classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
-    run_values = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
+    run_names = list_run_settings(classes.values())
+    run_values = {name: value for name, value in settings.items() if name in run_names}
     feature_settings = {name: value for name, value in settings.items() if name not in run_values}
     values_by_name, unprefixed = _separate_prefixed(feature_settings, classes)
     # DEPENDENT_SETTINGS come last, because a feature's other settings decide whether they apply to it.

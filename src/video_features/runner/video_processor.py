@@ -109,6 +109,7 @@ class WorkerConfig:
             settings,
             predict=run.show_pred,
             source_fps=run.source_fps,
+            column_map=run.column_map,
             feature_by_name=self.feature_by_name,
             device=device or run.device_names[0],
         )

@@ -26,7 +26,7 @@ YAML_SUFFIXES = (".yaml", ".yml")
 # Run settings that determine inputs and outputs. The others, such as devices, are specific to a machine.
 SAVED_RUN_SETTINGS = (
     *("recipe", "output_path", "on_extraction", "layout"),
-    *("input_root", "pattern", "recursive", "source_fps", "show_pred"),
+    *("input_root", "pattern", "recursive", "source_fps", "column_map", "show_pred"),
 )
 LINE_WIDTH = 110
 
@@ -87,7 +87,7 @@ def _duplicate_keys(node: Any, name: str = "") -> Iterator[str]:
 def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
     """Yield the values of nested mappings with dotted keys. Raises SettingsError for an empty `output_path`."""
     for key, value in document.items():
-        if isinstance(value, dict):
+        if isinstance(value, dict) and key not in ("column_map", "column-map"):  # its value is a mapping
             yield from ((f"{key}.{part}", inner) for part, inner in _flatten(value, where))
         else:
             if key == "output_path" and isinstance(value, str):

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
 from ..storage.paths.locations import Location, parse_location
+from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
@@ -64,6 +65,8 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         if type(None) in allowed_types:
             return None
         raise SettingsError(Message("{} needs a value", name))
+    if target_type is ColumnMap:  # which has its own error messages
+        return parse_column_map(value) or None
     if target_type not in _CONVERTERS:
         supported = "int, float, bool, str, Path, a Literal, or tuple[X, ...] of int, float or str"
         raise SettingsError(

@@ -9,6 +9,7 @@ from typing import Literal
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, join_messages
 from ..storage.paths.locations import Location
+from .column_map import COLUMN_MAP_HELP, ColumnMap
 from .feature_settings import setting
 from .parsing import ByteSize
 from .validation import FPS_BOUNDS, Bounds, check_bounds, check_choices
@@ -89,6 +90,7 @@ class RunSettings:
         metavar="FPS",
         bounds=FPS_BOUNDS,
     )
+    column_map: ColumnMap | None = setting(None, COLUMN_MAP_HELP, metavar="KEY=COLUMN,…")
     retry_failed: bool = setting(
         False, "Process only videos that failed in a previous run. Without PATH, retry all failed videos."
     )

@@ -22,11 +22,13 @@ from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..messages import Message
 from ..outputs.readers.index import OutputIndex
 from ..outputs.segments import SegmentRow
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import SPEECH, is_flow
+from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
 from .folder_contents import FolderContents, FolderWatcher
@@ -48,8 +50,13 @@ MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 class ViewerApi:
     """One method per JSON endpoint. An unknown video or feature id raises SettingsError."""
 
-    def __init__(self, contents: FolderContents, segments: Sequence[str | PathLike[str]] = ()) -> None:
-        self._tables = [SegmentLane(file) for file in segments]
+    def __init__(
+        self, contents: FolderContents, segments: Sequence[str | PathLike[str]] = (), column_map: str | None = None
+    ) -> None:
+        if column_map and not segments:
+            raise SettingsError(Message("{column_map} needs {segments}"))
+        shared_map = parse_column_map(column_map).for_tables(len(segments))
+        self._tables = [SegmentLane(file, shared_map) for file in segments]
         for table in self._tables:
             table.check_videos(contents.index)
         self._watcher = FolderWatcher(contents)
@@ -208,8 +215,8 @@ class LabeledRange:
 class SegmentLane:
     """A segment table as a lane of labeled time ranges. Raises SettingsError if the file cannot be read."""
 
-    def __init__(self, file: str | PathLike[str]) -> None:
-        table = read_segment_table(file, allow_names=True)
+    def __init__(self, file: str | PathLike[str], column_map: ColumnMap) -> None:
+        table = read_segment_table(file, allow_names=True, column_map=column_map)
         self.title = escape_unprintable(PurePath(display_location(fspath(file))).name)
         self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
         labels = dict.fromkeys(self._get_label(row) for row in table)

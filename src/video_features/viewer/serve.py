@@ -35,6 +35,7 @@ def serve(
     port: int | None = None,
     announce: Callable[[str], object],
     segments: Sequence[str | PathLike[str]] = (),
+    column_map: str | None = None,
 ) -> None:
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
@@ -44,7 +45,11 @@ def serve(
     Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
     outputs nor a logged run.
     """
-    with prepare_server(folder, host=host, port=port, segments=segments) as (url, server, listener):
+    with prepare_server(folder, host=host, port=port, segments=segments, column_map=column_map) as (
+        url,
+        server,
+        listener,
+    ):
         # Outside the main thread, uvicorn installs no signal handlers, so Ctrl-C need not wait for open requests.
         thread = threading.Thread(target=server.run, args=[[listener]], name="server", daemon=True)
         thread.start()
@@ -60,6 +65,7 @@ def prepare_server(
     host: str = "127.0.0.1",
     port: int | None = None,
     segments: Sequence[str | PathLike[str]] = (),
+    column_map: str | None = None,
 ) -> Iterator[tuple[str, Server, socket.socket]]:
     """Yield the URL, the server (not yet running) and its listening socket."""
     try:
@@ -71,7 +77,7 @@ def prepare_server(
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     # List all outputs at once if there are segment tables, because their paths are checked against all videos.
     limit = None if segments else INITIAL_OUTPUTS
-    api = ViewerApi(FolderContents(folder, limit=limit), segments)
+    api = ViewerApi(FolderContents(folder, limit=limit), segments, column_map)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

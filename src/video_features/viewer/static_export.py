@@ -42,6 +42,7 @@ def export_viewer(
     name: str | None = None,
     *,
     segments: Sequence[str | PathLike[str]] = (),
+    column_map: str | None = None,
 ) -> Path:
     """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
@@ -49,7 +50,7 @@ def export_viewer(
     A lane is a track on the viewer's timeline, and each of the `segments` files adds one.
     Raises OutputError if the export would overwrite a file in `output` that no previous export wrote.
     """
-    api = ViewerApi(FolderContents(folder), segments)
+    api = ViewerApi(FolderContents(folder), segments, column_map)
     video = _find_video(api.contents, name)
     media_type = get_browser_media_type(video.path) if video.path else None  # None unless browsers can play it
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"

@@ -81,6 +81,7 @@ def classify(
     smooth_seconds: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
     source_fps: float | None = None,
     output: str | os.PathLike[str] | None = None,
     figure: str | os.PathLike[str] | None = None,
@@ -120,6 +121,7 @@ def classify(
         video_root: The folder of the videos, for a table that has video IDs in place of paths. See `read_list`.
         precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
             default, this is detected from the files' durations.
+        column_map: The columns of the files in `labels`, if they cannot be guessed. See `read_list`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         output: Path or URL of a table to save the predictions in, as `SegmentTable.save` does.
         figure: Path or URL of a PNG, SVG or PDF file for the confusion matrix and the ranking.
@@ -155,6 +157,7 @@ def classify(
             group_column=group,
             video_root=video_root,
             precut=precut,
+            column_map=column_map,
             source_fps=source_fps,
         )
 

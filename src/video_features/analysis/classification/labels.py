@@ -27,6 +27,7 @@ from ...errors import MissingInputError, SettingsError, pluralize
 from ...inputs.scanning.globbing import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
+from ...inputs.tables.column_mapping import format_columns
 from ...messages import Hint, Message, Setting, either
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
@@ -37,6 +38,7 @@ from ...results import Features
 from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps, starts_with_frame
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
+from ...settings.column_map import parse_column_map
 from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ..progress import with_progress_bar
 from .layer_keys import get_array_key, read_vectors
@@ -148,12 +150,15 @@ def read_labels(
     group_column: str | None,
     video_root: str | os.PathLike[str] | None,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
     source_fps: float | None,
 ) -> Labels:
     """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
     labels = Labels(index)
     folder_names = set()
-    for source in sources if isinstance(sources, list | tuple) else [sources]:
+    all_sources = sources if isinstance(sources, list | tuple) else [sources]
+    column_map = parse_column_map(column_map).for_tables(len(all_sources))
+    for source in all_sources:
         if isinstance(source, SegmentTable):
             _add_table(labels, source, "labels", label_column, group_column)
         elif not isinstance(source, str | os.PathLike):
@@ -167,7 +172,9 @@ def read_labels(
             _add_folder_names(labels, parse_location(source))
             folder_names.add(PurePath(source).name.lower())
         else:
-            table = read_segment_table(source, source_fps, video_root, allow_names=True, precut=precut)
+            table = read_segment_table(
+                source, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
+            )
             _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
     # The user has passed both `train/` and `test/` as sources.
     if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
@@ -485,11 +492,11 @@ def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> s
     if not table.columns:
         raise SettingsError(f"{name}: has no column {column!r}; add it")
     if not matches:
-        raise SettingsError(
-            Message(
-                "{}: {} (set with {})", name, unknown_name_message("column", column, table.columns), Setting(setting)
-            )
-        )
+        unknown = unknown_name_message("column", column, table.columns)
+        hints: list[str | Hint] = [f"besides paths and times, its columns are {format_columns(table.columns)}"]
+        if column == "label":
+            hints.append(Hint("{column_map} also names the labels", column_map="label=COLUMN"))
+        raise SettingsError(Message("{}: {} (set with {})", name, unknown, Setting(setting)), hints=hints)
     return column if column in matches else matches[0]
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Literal, NamedTuple, get_args
 
@@ -60,6 +60,7 @@ def table(
     source_fps: float | None = None,
     video_root: PathLike | None = None,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
     progress: bool = False,
 ) -> SegmentTable:
     """Tabulate saved features: one row per video, shot, segment or time step, for `cut`, pandas or a spreadsheet.
@@ -85,6 +86,7 @@ def table(
         video_root: The folder or URL that the paths in the file `segments` are relative to.
         precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
             default, this is detected from the files' durations.
+        column_map: The columns of the file `segments`, if they cannot be guessed. See `read_list`.
         progress: Show a progress bar on a terminal.
 
     Returns:
@@ -106,6 +108,7 @@ def table(
         source_fps=source_fps,
         video_root=video_root,
         precut=precut,
+        column_map=column_map,
         progress=progress,
     ) as (rows, columns, guard):
         return protect_inputs(SegmentTable(rows, columns), guard)
@@ -125,6 +128,7 @@ def open_table(
     source_fps: float | None = None,
     video_root: PathLike | None = None,
     precut: bool | None = None,
+    column_map: Mapping[str, str] | str | None = None,
     progress: bool = False,
 ) -> Iterator[OpenTable]:
     """Like `table`, but in bounded memory: the rows stay in temporary files until the block ends."""
@@ -137,7 +141,11 @@ def open_table(
     texts = [text] if isinstance(text, str) else list(text)
     _check_arguments(folder, per, segments, texts, where)
     if isinstance(segments, str | os.PathLike):
-        segments = read_segment_table(segments, source_fps, video_root, allow_names=True, precut=precut)
+        segments = read_segment_table(
+            segments, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
+        )
+    elif column_map:
+        raise SettingsError(Message("{column_map} needs a file as {segments}"))
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)

@@ -13,7 +13,7 @@ from ...errors import escape_unprintable
 from ...storage.paths.locations import display_location
 from .. import completion
 from ..hidden_aliases import AliasedOption
-from ..runs.option_groups import PRECUT_HELP
+from ..runs.option_groups import PRECUT_HELP, column_map_option
 
 log = logging.getLogger(__name__)
 
@@ -108,6 +108,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     metavar="DIR",
     help="Folder or path template of the videos, if the labels have video IDs instead of paths.",
 )
+@column_map_option
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option(
     "--source-fps", type=float, metavar="FPS", help="Frame rate for converting frame numbers in the labels to seconds."

@@ -17,7 +17,7 @@ from ...runner.run_counter import format_duration
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from ..hidden_aliases import AliasedOption
-from ..runs.option_groups import PRECUT_HELP
+from ..runs.option_groups import PRECUT_HELP, column_map_option
 from ..runs.run_job import progress_bar_hidden
 
 if TYPE_CHECKING:
@@ -80,6 +80,7 @@ if TYPE_CHECKING:
     shell_complete=completion.complete_folder,
     help="Folder or URL that the table's paths are relative to, or the folder that the videos were moved to.",
 )
+@column_map_option
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option(
     "--source-fps",
@@ -96,6 +97,7 @@ def cut(
     prune: bool,
     video_root: str | None,
     precut: bool | None,
+    column_map: str | None,
     quiet: bool,
     log_json: bool,
     **options: Any,
@@ -118,7 +120,16 @@ def cut(
 
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
-        job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root, precut=precut)
+        job = CutJob(
+            table,
+            output,
+            settings,
+            overwrite=overwrite,
+            prune=prune,
+            video_root=video_root,
+            precut=precut,
+            column_map=column_map,
+        )
         sys.exit(_cut_and_report(job, as_json=log_json, quiet=quiet))
 
 

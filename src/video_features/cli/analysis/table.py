@@ -13,7 +13,7 @@ from ...errors import escape_unprintable, pluralize
 from ...storage.paths.locations import display_location
 from .. import completion
 from ..hidden_aliases import AliasedOption
-from ..runs.option_groups import PRECUT_HELP
+from ..runs.option_groups import PRECUT_HELP, column_map_option
 
 if TYPE_CHECKING:
     from ...analysis.table.row_store import RowStore
@@ -60,6 +60,7 @@ MAX_TEXT_LENGTH = 30
     metavar="FILE",
     help="A table of pairs from `duplicates`.  [default: the table in FOLDER/duplicates]",
 )
+@column_map_option
 @click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option(
     "--source-fps", type=float, metavar="FPS", help="Frame rate for converting frame numbers in --segments to seconds."

@@ -145,13 +145,21 @@ class ParsedConfig:
         if precut is not None and not self.list_files:
             raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         request = Request.from_settings(features, settings, self.paths)
+        request, column_map = request.share_column_map(len(self.list_files))
         if not self.list_files:
             return request
         from ...inputs.video_lists import ListedVideos, iter_list
 
         run = request.run
         videos = chain.from_iterable(
-            iter_list(file, video_root, run.source_fps, precut=precut, uses_columns=request.uses_columns)
+            iter_list(
+                file,
+                video_root,
+                run.source_fps,
+                precut=precut,
+                column_map=column_map,
+                uses_columns=request.uses_columns,
+            )
             for file in self.list_files
         )
         # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.

@@ -24,7 +24,7 @@ from ...messages import ALIASES, to_message
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...outputs.formats import describe_formats
-from ...runner.request import Request
+from ...runner.request import Request, list_run_settings
 from ...runtimes.devices import assign_gpu_processes
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
@@ -140,7 +140,8 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
     def run(**options: Any) -> None:
         sys.exit(_run_extract(selections, **options))
 
-    run_fields = dataclasses.fields(RunSettings)
+    run_names = list_run_settings(registry.family(feature).Settings for feature in features.values())
+    run_fields = [field for field in dataclasses.fields(RunSettings) if field.name in run_names]
     taken = _setting_names(features.values())  # an option's short name must not collide with these names
     epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
     command = GroupedCommand(

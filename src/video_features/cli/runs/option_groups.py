@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from ...settings.column_map import COLUMN_MAP_HELP
 from ...settings.shared import Group, list_settings
 
 COMMON_GROUP = "Common options"
@@ -31,7 +32,7 @@ GROUPS: dict[str, list[str | Group]] = {
         Group.PIXELS,
         "side_size resize_to_smaller_edge preprocessing",
     ],
-    "Input": ["pattern video_root precut source_fps config recipe"],
+    "Input": ["pattern video_root column_map precut source_fps config recipe"],
     "Output": [
         Group.STORAGE,
         "flow_dtype preview layout input_root assume_unchanged verify quiet verbose log_json profile",
@@ -48,6 +49,7 @@ PRECUT_HELP = (
     "Whether the videos listed in a table are already trimmed to the table's time ranges. If so, each file is used in "
     "full.  [default: detected by comparing the files' durations with their time ranges]"
 )
+column_map_option = click.option("--column-map", metavar="KEY=COLUMN,…", help=COLUMN_MAP_HELP)
 
 
 class GroupedCommand(click.Command):

@@ -23,7 +23,9 @@ from typing import Any
 
 from ...errors import SettingsError, pluralize, short_repr
 from ...outputs.segments import SEGMENT_COLUMNS
+from ...settings.column_map import KEYS, ColumnMap
 from .cells import TableRow, cell_text, cell_value, has_media_suffix, parse_time_pair, try_parse_time
+from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError
 
 
 def _words(text: str) -> frozenset[str]:
@@ -187,7 +189,7 @@ def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     """
     filled_cells = [cell for cell in cells if cell]
     roles = [column_role(cell) for cell in filled_cells if column_role(cell)]
-    if not roles or any(map(_looks_like_data, filled_cells)):
+    if not roles or any(map(looks_like_data, filled_cells)):
         return False
     if len(filled_cells) == 1:
         if "/" in filled_cells[0]:  # a path, such as videos/clip
@@ -198,45 +200,65 @@ def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     return is_first or has_clear_names
 
 
-def _looks_like_data(cell: str) -> bool:
+def looks_like_data(cell: str) -> bool:
     return has_media_suffix(cell) or try_parse_time(cell) is not None
 
 
-def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str] = ()) -> dict[str, str]:
+def assign_columns(
+    rows: Sequence[Mapping[str, Any]], column_map: ColumnMap, *, has_root: bool, fields: Sequence[str] = ()
+) -> dict[str, str]:
     """Return {role: column} for whichever of path, start, end, length, fps and id (the output name) are present.
 
     Args:
         rows: The first rows, whose values help to classify the columns.
+        column_map: The columns that the user has named. Only the other roles are inferred.
         has_root: Whether `video_root` is set. If so, a URL column is used only if no other column
             identifies the videos.
         fields: The columns that a `video_root` pattern names.
 
     Raises:
-        SettingsError: A column is ambiguous.
+        ColumnError: A column is ambiguous.
     """
     try:
-        return _infer_columns(rows, has_root=has_root, fields=fields)
-    except SettingsError:
+        return _infer_columns(rows, column_map, has_root=has_root, fields=fields)
+    except ColumnError:
         if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
             raise
     # A table that starts with path, start_seconds and end_seconds is unambiguous, whatever other columns it has.
-    columns = dict(zip(("path", "start", "end"), SEGMENT_COLUMNS, strict=True))
-    return columns | {name: name for name in ("id", "fps") if name in rows[0]}
+    columns = {name: name for name in ("path", "id", "fps") if name in rows[0]}
+    return columns | _find_standard_times(rows[0], column_map) | column_map.columns
 
 
-def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str]) -> dict[str, str]:
+def _infer_columns(
+    rows: Sequence[Mapping[str, Any]], column_map: ColumnMap, *, has_root: bool, fields: Sequence[str]
+) -> dict[str, str]:
     """Return {role: column}, such as {"path": "video", "start": "start_ms"}. See `assign_columns` for the arguments."""
+    mapped = column_map.columns
+    # The column that names a video may also be its ID or its label.
+    taken = {
+        name for role, name in mapped.items() if role not in ("id", "label") or column_role(name) not in PATH_ROLES
+    }
     by_role: dict[str, list[str]] = {}  # each role's columns, with the preferred unit first
     units = list(UNIT_WORDS)
     for name in sorted(_list_relevant_columns(rows), key=lambda name: units.index(column_unit(name))):
-        by_role.setdefault(column_role(name), []).append(name)
+        if name not in taken:
+            by_role.setdefault(column_role(name), []).append(name)
 
-    time_columns = _choose_time_columns(by_role, rows)
-    path = _find_path_column(by_role, rows[0], fields, has_root=has_root)
-    columns = {"path": path, "fps": by_role.get("fps", [""])[0], **time_columns}
-    if column_role(path) not in ("video_id", "id"):  # otherwise, `id` is a row ID or the path, not an output name
+    times = _find_standard_times(rows[0], column_map) if column_map.has_times else _choose_time_columns(by_role, rows)
+    path = mapped.get("path") or _find_path_column(by_role, rows[0], fields, has_root=has_root)
+    columns = {"path": path, "fps": by_role.get("fps", [""])[0], **times, **mapped}
+    # If the videos are listed by their IDs, `id` is a row ID or the path, not an output name.
+    if "id" not in mapped and column_role(path) not in ("video_id", "id"):
         columns["id"] = _choose_column("id", by_role, rows)
     return {role: name for role, name in columns.items() if name}
+
+
+def _find_standard_times(row: Mapping[str, Any], column_map: ColumnMap) -> dict[str, str]:
+    """Return {role: column} for `start_seconds` and `end_seconds`, which need neither a guess nor a mapping."""
+    standard = {"start": "start_seconds"}
+    if "length" not in column_map.columns:
+        standard["end"] = "end_seconds"
+    return {role: name for role, name in standard.items() if name in row and name not in column_map.values()}
 
 
 def _list_relevant_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -259,12 +281,13 @@ def _has_page_urls(rows: Sequence[Mapping[str, Any]], column: str) -> bool:
 def _choose_column(role: str, by_role: Mapping[str, list[str]], rows: Sequence[Mapping[str, Any]]) -> str:
     """Return the preferred column for a role such as "start", or "" if there is none.
 
-    Raises SettingsError if several columns have the role, unless they hold the same times in different units.
+    Raises ColumnError if several columns have the role, unless they hold the same times in different units.
     """
     first, *others = by_role.get(role, [""])
     for other in others:
         if not _repeats_time(rows, first, other):
-            raise SettingsError(f"{first!r} and {other!r} may both be a segment's {role}; rename or remove one")
+            keys = ["id"] if role == "id" else TIME_KEYS
+            raise ColumnError(f"{first!r} and {other!r} may both be a segment's {role}", keys)
     return first
 
 
@@ -278,11 +301,11 @@ def _choose_time_columns(by_role: Mapping[str, list[str]], rows: Sequence[Mappin
         elif length and not end:  # offset, duration
             start = offset
         else:
-            raise _ambiguity_error(offset, "where a segment starts, or where it ends")
+            raise ColumnError(f"{offset!r} may be where a segment starts, or where it ends")
     if length and not start:
         if end:
             meanings = f"the length of a segment that ends at {end!r}, or of the entire video"
-            raise _ambiguity_error(length, meanings, "video_duration")
+            raise ColumnError(f"{length!r} may be {meanings}")
         length = ""  # on its own, the column is the length of the video
     return {"start": start, "end": end, "length": length}
 
@@ -306,7 +329,7 @@ def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) ->
 
 
 def check_units(cells: Mapping[str, Any]) -> None:
-    """Raise SettingsError if a time's unit is ambiguous: next to `end_ms`, `start` may be in seconds or in ms.
+    """Raise ColumnError if a time's unit is ambiguous: next to `end_ms`, `start` may be in seconds or in ms.
 
     `cells` is {column: cell} for the times of one segment.
     """
@@ -322,7 +345,14 @@ def check_units(cells: Mapping[str, Any]) -> None:
         if is_nonzero_number:  # zero is the same in any unit
             unit_name = {"m": "minutes", "h": "hours"}.get(other_unit, other_unit)
             meanings = f"{text} seconds, or {text} {unit_name} like {other!r}"
-            raise SettingsError(f"{name!r} may be {meanings}; rename it to {name}_seconds or {name}_{unit_name}")
+            raise ColumnError(f"{name!r} may be {meanings}", _list_time_keys(cells, other_unit))
+
+
+def _list_time_keys(columns: Iterable[str], unit: str) -> list[str]:
+    """Return the keys of a `column_map` that declare this unit for a segment's two time columns."""
+    has_length = any(column_role(name) == "length" for name in columns)
+    roles = ("start", "length" if has_length else "end")
+    return [key for key, meaning in KEYS.items() if meaning.role in roles and meaning.unit == unit]
 
 
 def find_nested_column(row: Mapping[str, Any]) -> str | None:
@@ -387,14 +417,14 @@ def _choose_fullest_path(texts: dict[str, str], fields: Sequence[str]) -> str:
     """Given {column: path}, return the column whose path contains all the others, as `day1/a.mp4` contains `a.mp4`.
 
     If the columns name different files, use the column that the `video_root` pattern refers to (`fields`). Without a
-    pattern, raise SettingsError.
+    pattern, raise ColumnError.
     """
     longest = max(texts, key=lambda name: len(texts[name]))
     conflicting = next((name for name, text in texts.items() if text not in texts[longest]), None)
     if not conflicting:
         return longest
     if not fields:
-        raise SettingsError(f"{longest!r} and {conflicting!r} name different files; rename or remove one column")
+        raise ColumnError(f"{longest!r} and {conflicting!r} name different files", PATH_KEYS)
     return next((field for field in fields if field in texts), longest)
 
 
@@ -405,23 +435,23 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
         The column that contains both times, such as 1.5-4 ("" if none), and the unknown numeric columns.
 
     Raises:
-        SettingsError: A column may contain the missing start or end. Ignoring it would make the segments too long.
+        ColumnError: A column may contain the missing start or end. Ignoring it would make the segments too long.
     """
     ranges: list[str] = []
     unknown: list[str] = []
     has_time = "start" in columns or "end" in columns
     for name in rows[0]:
-        if name == columns.get("path") or not _may_hold_times(name):
+        if name in columns.values() or not _may_hold_times(name):
             continue
         cells = [cell_value(row[name]) for row in rows if cell_value(row[name])]
         if not has_time and _holds_ranges(name, cells):
             ranges.append(name)
         elif _clearly_holds_times(name, cells):
-            raise _ambiguity_error(name, "where a segment starts or ends, or something else")
+            raise ColumnError(f"{name!r} may be where a segment starts or ends, or something else (if so, remove it)")
         elif _all_parse_as_times(cells):
             unknown.append(name)
     if len(ranges) > 1:
-        raise SettingsError(f"{ranges[0]!r} and {ranges[1]!r} may both be a segment's times; rename or remove one")
+        raise ColumnError(f"{ranges[0]!r} and {ranges[1]!r} may both be a segment's times")
     range_column = ranges[0] if ranges else ""
     return range_column, unknown
 
@@ -452,10 +482,6 @@ def _clearly_holds_times(column: str, cells: list[str]) -> bool:
     has_decimal_range = any("." in cell and parse_time_pair(cell) for cell in cells)
     has_clock_time = any(re.search(r"\d:\d\d", cell) for cell in cells)
     return has_time_word or has_decimal_range or has_clock_time
-
-
-def _ambiguity_error(name: str, meanings: str, new_name: str = "start_seconds or end_seconds") -> SettingsError:
-    return SettingsError(f"'{name}' may be {meanings}; rename to {new_name}, or remove")
 
 
 def unpack_ranges(rows: Iterator[TableRow], warn: Callable[[str], None]) -> Iterator[TableRow]:

@@ -9,19 +9,24 @@ import json
 import logging
 import re
 import zipfile
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain, repeat
 from typing import IO, Any, NamedTuple
 
 from ...errors import SettingsError, missing_extra_message, one_line_message, short_repr
+from ...messages import Message
 from ...outputs.segments.csv import is_escaped
+from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
-from .columns import PATH_ROLES, column_role, is_header
+from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
+from .columns import PATH_ROLES, column_role, column_words, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 
 log = logging.getLogger(__name__)
 
+SEPARATORS = ",;\t|"
 MAX_PREAMBLE_LINES = 20  # a file with no header or obvious path in this many lines is read as a plain list
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
@@ -41,7 +46,11 @@ HEADERLESS_FORMATS = {
 
 
 def read_text_rows(
-    lines: Iterable[str], is_name: Callable[[str], bool], separators: str = ",;\t|", fields: Sequence[str] = ()
+    lines: Iterable[str],
+    is_name: Callable[[str], bool],
+    separators: str = SEPARATORS,
+    fields: Sequence[str] = (),
+    column_map: ColumnMap = NO_COLUMN_MAP,
 ) -> Iterable[TableRow]:
     """Detect the format of a text file from its first lines, and return its rows lazily.
 
@@ -51,9 +60,10 @@ def read_text_rows(
     Args:
         is_name: Checks whether a file with this name exists. A line that names an existing file is never a header.
         fields: The columns that a `video_root` pattern names. A line that has them all is the header.
+        column_map: The columns that the user has named. A line that has one of them is the header.
     """
     numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
-    return _TextFormatDetector(is_name, separators, fields).read_rows(numbered)
+    return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(numbered)
 
 
 class _Header(NamedTuple):
@@ -64,10 +74,13 @@ class _Header(NamedTuple):
 class _TextFormatDetector:
     """Inspects a file line by line, until a line reveals the format. See `read_text_rows` for the arguments."""
 
-    def __init__(self, is_name: Callable[[str], bool], separators: str, fields: Sequence[str]) -> None:
+    def __init__(
+        self, is_name: Callable[[str], bool], separators: str, fields: Sequence[str], column_map: ColumnMap
+    ) -> None:
         self._is_name = is_name
         self._separators = separators
         self._fields = fields
+        self._column_map = column_map
         # The lines read so far that did not identify the format: a title, or the first entries of a plain list.
         self._preamble: list[tuple[int, str]] = []
         # A header that does not prove that the file is a table: it is in a comment, or names only a path column.
@@ -88,7 +101,8 @@ class _TextFormatDetector:
         if self._tentative_header is None:
             if not self._preamble:
                 raise SettingsError("the list is empty")
-            _check_has_no_labels(self._preamble, self._separators, self._is_name)
+            with self._explaining_unknown_header(self._preamble):
+                _check_has_no_labels(self._preamble, self._separators, self._is_name)
         return self._read_as_list(lines)
 
     def _try_known_formats(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
@@ -103,7 +117,7 @@ class _TextFormatDetector:
         if self._is_name(text):
             return self._read_as_list(lines)
         if JSON_START.match(text) and not has_media_suffix(text):
-            return _read_json_rows(lines)
+            return _read_json_rows(lines, self._column_map.get("path"))
         if is_edl_line(text):
             return read_edl_rows(lines, self._is_name)
         if self._tentative_header is not None:  # label files have no header
@@ -127,12 +141,13 @@ class _TextFormatDetector:
         header = self._find_header(line.strip(" \r\n"))  # a leading tab marks an unnamed column
         if header is None:
             return self._try_first_row(number, line, following)
-        if len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES:
+        is_lone_path_column = len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES
+        if is_lone_path_column and header.names[0] not in self._column_map.values():
             # A lone path column does not prove that the file is a table, so let the next line decide.
             self._tentative_header = header
             self._preamble = []
             return None
-        return _read_csv_rows(header, following, self._is_name)
+        return self._read_as_table(header, following)
 
     def _try_first_row(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
         """Return the file's rows if this line is clearly data. Otherwise, save it for later and return None."""
@@ -142,17 +157,34 @@ class _TextFormatDetector:
         if header is not None and len(header.names) > 1:  # a comment above looked like a header
             has_all_columns = len(_split_cells(text, header.separator)) >= len(header.names)
             if has_all_columns:
-                return _read_csv_rows(header, lines, self._is_name)
+                return self._read_as_table(header, lines)
         for pattern in HEADERLESS_FORMATS:
             if re.fullmatch(pattern, text):
                 return _read_headerless_rows(pattern, lines)
         # Raises SettingsError if the line has times or a label, since those columns would need a header.
-        _check_is_path(f"line {number}", text, self._separators)
-        if looks_like_path(text):
-            _check_has_no_labels([(number, line)], self._separators, self._is_name)
-            return self._read_as_list(lines)
+        with self._explaining_unknown_header([*self._preamble, (number, line)]):
+            _check_is_path(f"line {number}", text, self._separators)
+            if looks_like_path(text):
+                _check_has_no_labels([(number, line)], self._separators, self._is_name)
+                return self._read_as_list(lines)
         self._preamble.append((number, line))
         return None
+
+    @contextmanager
+    def _explaining_unknown_header(self, lines: list[tuple[int, str]]) -> Iterator[None]:
+        """Replace an error about a missing header, if one of these lines seems to be a header with unknown names."""
+        try:
+            yield
+        except SettingsError:
+            names = _find_unknown_header([line.strip() for _, line in lines], self._separators)
+            if not names:
+                raise
+            hints = ["if the file has no header, add one"]
+            if any("frame" in column_words(name) for name in names):
+                hints = [f"if it has one row per frame, {CONVERT_HINT}"]
+            cause = Message("no column is recognized", hints=hints)
+            error = ColumnError(cause, list(self._column_map) or [*PATH_KEYS, *TIME_KEYS])
+            raise SettingsError(error.explain(names, self._column_map)) from None
 
     def _remember_comment(self, number: int, line: str) -> None:
         header = self._find_header(line.strip().lstrip("# "))
@@ -162,9 +194,16 @@ class _TextFormatDetector:
             self._tentative_header = header
 
     def _find_header(self, text: str) -> _Header | None:
+        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.values()))
+        if mapped_header is not None:
+            return mapped_header
         follows_only_comments = all(line.lstrip().startswith("#") for _, line in self._preamble)
         is_first = self._tentative_header is None and follows_only_comments
         return _parse_header(text, self._separators, self._fields, is_first=is_first)
+
+    def _read_as_table(self, header: _Header, lines: NumberedLines) -> Iterator[TableRow]:
+        _check_unique_names(header.names, self._column_map)
+        return _read_csv_rows(header, lines, self._is_name)
 
     def _read_as_list(self, lines: NumberedLines) -> Iterator[TableRow]:
         return _read_list_rows(chain(self._preamble, lines), self._is_name)
@@ -201,14 +240,44 @@ def _split_cells(line: str, separator: str) -> list[str]:
         return [line]
 
 
+def _split_header(text: str, separators: str) -> _Header:
+    """Split a line at the separator that gives the most cells."""
+    candidates = (_Header(_split_cells(text, separator), separator) for separator in separators)
+    return max(candidates, key=lambda header: len(header.names))
+
+
+def _find_unknown_header(texts: list[str], separators: str) -> list[str]:
+    """Return the cells of the first line that has only words, and as many cells as the last line. Otherwise, []."""
+    last_cells, separator = _split_header(texts[-1], separators)
+    for text in texts[:-1]:
+        names = _split_cells(text, separator)
+        if len(names) > 1 and len(names) == len(last_cells) and not any(map(looks_like_data, names)):
+            return names
+    return []
+
+
+def _parse_mapped_header(text: str, separators: str, mapped: set[str]) -> _Header | None:
+    """Return the header if a line has one of the `mapped` columns. Words between spaces must include them all."""
+    if not mapped:
+        return None
+    header = _split_header(text, separators)
+    if not mapped.isdisjoint(header.names):
+        return header
+    candidates = separators if len(header.names) > 1 else " "  # names such as `start, s` may mislead `_split_header`
+    for separator in candidates:
+        names = _split_cells(text, separator)
+        if mapped.issubset(names):
+            return _Header(names, separator)
+    return None
+
+
 def _parse_header(text: str, separators: str, fields: Sequence[str], *, is_first: bool) -> _Header | None:
-    """Split a line at the separator that gives the most cells. Return None if the cells are not column names.
+    """Return the header in a line, or None if its cells are not column names.
 
     `fields` are the columns that a `video_root` pattern names: a line that has them all is a header. `is_first` means
     that only comments precede the line.
     """
-    separator = max(separators, key=lambda candidate: len(_split_cells(text, candidate)))
-    names = _split_cells(text, separator)
+    names, separator = _split_header(text, separators)
     if fields and set(fields) <= set(names):
         return _Header(names, separator)
     if len(names) == 1:  # no separator was found, so try spaces
@@ -291,7 +360,6 @@ def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str
     """
     separator = header.separator
     names = _without_trailing_blanks(header.names)
-    _check_unique_names(names)
     first_number, first_line = next(lines, (0, ""))
     if _starts_with_row_number(first_line, separator, len(names)):
         names = ["", *names]  # R writes row numbers without a column name
@@ -320,11 +388,18 @@ def _without_trailing_blanks(names: list[str]) -> list[str]:
     return names
 
 
-def _check_unique_names(names: list[str]) -> None:
-    """Raise SettingsError if a recognized column name, such as `start`, occurs twice."""
-    for name in names:
-        if names.count(name) > 1 and column_role(name):
-            raise SettingsError(f"two columns are called {name!r}; rename or remove one")
+def _check_unique_names(names: list[str], column_map: ColumnMap) -> None:
+    """Raise SettingsError if a column that would be used, such as `start`, occurs twice."""
+    mapped = set(column_map.values())
+    for name, count in Counter(names).items():
+        if count == 1 or f"{name}_2" in mapped:  # the user has chosen between them
+            continue
+        is_time = column_role(name) not in (*PATH_ROLES, "fps")
+        is_guessed = column_role(name) and not (is_time and column_map.has_times)
+        if is_guessed or name in mapped:
+            cause = f"two columns are called {name!r}; rename or remove one, or map the second as {name}_2"
+            error = ColumnError(cause, list(column_map) or (TIME_KEYS if is_time else PATH_KEYS))
+            raise SettingsError(error.explain(_number_repeated(names), column_map))
 
 
 def _starts_with_row_number(line: str, separator: str, num_columns: int) -> bool:
@@ -371,15 +446,17 @@ def _check_record(record: _CsvRecord, names: list[str], separator: str) -> None:
                 f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
             )
     if any(cells[len(names) :]):
-        counts = f"{len(cells)} cells, but {len(names)} columns ({', '.join(names)})"
+        counts = f"{len(cells)} cells, but {len(names)} columns ({format_columns(names)})"
         raise SettingsError(f"line {first_line}: {counts}; a cell with {separator!r} in it needs quotes")
 
 
 def _number_repeated(names: list[str]) -> list[str]:
     """Make repeated column names unique: the second `label` becomes `label_2`."""
     numbered = []
-    for index, name in enumerate(names):
-        occurrence = names[: index + 1].count(name)
+    counts = Counter[str]()
+    for name in names:
+        counts[name] += 1
+        occurrence = counts[name]
         numbered.append(f"{name}_{occurrence}" if name and occurrence > 1 else name)
     return numbered
 
@@ -391,8 +468,15 @@ def _contains_rows(cell: str, separator: str) -> bool:
     return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 
 
-def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
-    """Yield the rows of a JSON document or a JSON Lines file. JSON Lines is read one line at a time."""
+def _read_json_rows(lines: NumberedLines, path_column: str | None) -> Iterator[TableRow]:
+    """Yield the rows that name videos. `path_column` is the key that does so, if the user has mapped one."""
+    for number, value in _iter_json_values(lines):
+        for position, item in enumerate(_list_json_items(value, number, path_column), 1):
+            yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
+
+
+def _iter_json_values(lines: NumberedLines) -> Iterator[tuple[int, Any]]:
+    """Yield (line number, value) for a JSON document, or for each line of JSON Lines as it is read."""
     number, first = next(lines)
     try:
         json.loads(first)  # if the first line is valid on its own, the file is JSON Lines
@@ -400,11 +484,8 @@ def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
     except (ValueError, RecursionError):  # a multi-line document, or invalid JSON
         lines = iter([(number, first + "".join(line for _, line in lines))])
     for number, text in lines:
-        if not text.strip():
-            continue
-        items = _list_json_items(_parse_json(text, number), number)
-        for position, item in enumerate(items, 1):
-            yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
+        if text.strip():
+            yield number, _parse_json(text, number)
 
 
 def _parse_json(text: str, line_number: int) -> Any:
@@ -417,11 +498,13 @@ def _parse_json(text: str, line_number: int) -> Any:
         raise SettingsError(f"line {line_number}: this JSON is nested too deeply") from None
 
 
-def _list_json_items(value: Any, line_number: int) -> list[dict[str, Any]]:
+def _list_json_items(value: Any, line_number: int, path_column: str | None) -> list[dict[str, Any]]:
     """Return the table rows in a JSON value, each as {column: cell}."""
     if isinstance(value, dict) and "OTIO_SCHEMA" in value:
         raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
-    items = _find_video_items(value)
+    items = [] if path_column is None else _find_objects_with(path_column, value)
+    if not items:
+        items = _find_video_items(value)
     if not items:
         items = value if isinstance(value, list) else [value]
     rows = [{"path": item} if isinstance(item, str) else item for item in items]
@@ -439,13 +522,26 @@ def _flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
     return flattened
 
 
+def _find_objects_with(key: str, value: Any) -> list[Any]:
+    """Search a JSON value recursively for the rows that have this key."""
+    if isinstance(value, list):
+        return value if any(isinstance(item, dict) and key in item for item in value) else []
+    if not isinstance(value, dict):
+        return []
+    if key in value:
+        return _transpose_columns(value)
+    items_by_member = [_find_objects_with(key, member) for member in value.values()]
+    _add_times_to_captions(items_by_member)
+    return list(chain.from_iterable(items_by_member))
+
+
 def _find_video_items(value: Any) -> list[Any]:
     """Search a JSON value recursively for the objects or strings that identify videos."""
     if isinstance(value, list):
         return value if any(map(_names_video, value)) else []
     if not isinstance(value, dict):
         return []
-    rows = _object_to_rows(value)  # several rows for an object of columns, otherwise [value]
+    rows = _transpose_columns(value) if any(map(column_role, value)) else [value]
     has_times = any(column_role(key) in ("start", "end") for key in value)
     if has_times or any(map(_names_video, rows)):
         return rows
@@ -473,11 +569,11 @@ def _get_member_lists(value: dict[str, Any]) -> list[list[Any]]:
     return lists
 
 
-def _object_to_rows(value: dict[str, Any]) -> list[dict[str, Any]]:
+def _transpose_columns(value: dict[str, Any]) -> list[dict[str, Any]]:
     """Transpose an object of columns, as pandas writes it, into rows. Any other object is a single row."""
     columns = _get_member_lists(value)
     have_same_length = len({len(column) for column in columns}) == 1
-    if have_same_length and any(map(column_role, value)):
+    if have_same_length:
         return [dict(zip(value, cells, strict=True)) for cells in zip(*columns, strict=True)]
     return [value]
 
@@ -543,14 +639,18 @@ def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
 
 
 def read_workbook_rows(
-    file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str] = ()
+    file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
 ) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
-    rows = _choose_sheet(_load_sheets(file))
+    lines = _read_sheet_as_tsv(file, column_map.values())
+    return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
+
+
+def _read_sheet_as_tsv(file: IO[bytes], columns: Collection[str]) -> Iterable[str]:
     text = io.StringIO()
-    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(rows)
+    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(_choose_sheet(_load_sheets(file), columns))
     text.seek(0)
-    return read_text_rows(text, is_name, separators="\t", fields=fields)
+    return text
 
 
 def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
@@ -573,9 +673,12 @@ def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
     return tables
 
 
-def _choose_sheet(sheets: dict[str, list[list[str]]]) -> list[list[str]]:
-    """Return the rows of the first sheet that lists videos, or else of the first sheet that is not empty."""
-    titles = [title for title, rows in sheets.items() if _lists_videos(rows)]
+def _choose_sheet(sheets: dict[str, list[list[str]]], columns: Collection[str]) -> list[list[str]]:
+    """Return the rows of the first sheet that has one of `columns`, or else lists videos, or else is not empty."""
+    first_cells = {title: set(chain.from_iterable(rows[:MAX_PREAMBLE_LINES])) for title, rows in sheets.items()}
+    titles = [title for title, cells in first_cells.items() if not cells.isdisjoint(columns)]
+    if not titles:
+        titles = [title for title, cells in first_cells.items() if _lists_videos(cells)]
     if not titles:
         titles = [title for title, rows in sheets.items() if any(chain.from_iterable(rows))]
     if not titles:
@@ -585,8 +688,7 @@ def _choose_sheet(sheets: dict[str, list[list[str]]]) -> list[list[str]]:
     return sheets[titles[0]]
 
 
-def _lists_videos(rows: list[list[str]]) -> bool:
-    first_cells = chain.from_iterable(rows[:MAX_PREAMBLE_LINES])
+def _lists_videos(first_cells: Iterable[str]) -> bool:
     return any(column_role(cell) or has_media_suffix(cell) for cell in first_cells)
 
 

@@ -1,0 +1,130 @@
+"""The `column_map` setting, which says which columns of a table hold the paths, times and labels."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import NamedTuple
+
+from ..errors import SettingsError, short_repr
+from ..messages import Hint, Message
+
+COLUMN_MAP_HELP = (
+    "Name a table's columns instead of having them guessed, as in path=video-name,start_seconds=t-init,"
+    "end_seconds=t-end. Other keys include id, label, fps, duration_seconds, start_ms and start_frame."
+)
+ENTRY_SEPARATOR = re.compile(r",(?=[^,=]*=)")  # any other comma belongs to a column's name
+
+
+class Meaning(NamedTuple):
+    """What a column holds, in the terms of `inputs.tables.columns`."""
+
+    role: str
+    unit: str = ""  # only times have one
+
+
+KEYS = {
+    "path": Meaning("path"),
+    "id": Meaning("id"),
+    "label": Meaning("label"),
+    "fps": Meaning("fps"),
+    "start_seconds": Meaning("start", "s"),
+    "end_seconds": Meaning("end", "s"),
+    "duration_seconds": Meaning("length", "s"),
+    "start_ms": Meaning("start", "ms"),
+    "end_ms": Meaning("end", "ms"),
+    "duration_ms": Meaning("length", "ms"),
+    "start_minutes": Meaning("start", "m"),
+    "end_minutes": Meaning("end", "m"),
+    "duration_minutes": Meaning("length", "m"),
+    "start_hours": Meaning("start", "h"),
+    "end_hours": Meaning("end", "h"),
+    "duration_hours": Meaning("length", "h"),
+    "start_frame": Meaning("start", "frames"),
+    "end_frame": Meaning("end", "frames"),
+    "duration_frames": Meaning("length", "frames"),
+}
+
+
+@dataclass(frozen=True)
+class ColumnMap(Mapping[str, str]):
+    """Maps our column names (`KEYS`) to a table's, as in {"start_seconds": "t-init"}. Build it with `parse_column_map`.
+
+    Attributes:
+        is_shared: Whether a command applies the map to several tables, some of which may not need it.
+    """
+
+    entries: tuple[tuple[str, str], ...] = ()
+    is_shared: bool = False
+
+    def __getitem__(self, key: str) -> str:
+        return dict(self.entries)[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return (key for key, _ in self.entries)
+
+    def __len__(self) -> int:
+        return len(self.entries)
+
+    def __str__(self) -> str:
+        return ",".join(f"{key}={column}" for key, column in self.entries)
+
+    @cached_property
+    def columns(self) -> dict[str, str]:
+        """The mapped columns by role, such as {"start": "t-init"}."""
+        return {KEYS[key].role: column for key, column in self.entries}
+
+    @cached_property
+    def units(self) -> dict[str, str]:
+        """The unit of each column that is mapped to a time, such as {"t-init": "s"}."""
+        return {column: KEYS[key].unit for key, column in self.entries if KEYS[key].unit}
+
+    @property
+    def has_times(self) -> bool:
+        return bool(self.units)
+
+    def for_tables(self, num_tables: int) -> ColumnMap:
+        return replace(self, is_shared=num_tables > 1)
+
+
+NO_COLUMN_MAP = ColumnMap()
+
+
+def parse_column_map(value: object) -> ColumnMap:
+    """Parse None, a mapping, or text such as `path=video,start_ms=from`. Raises SettingsError."""
+    if value is None:
+        return NO_COLUMN_MAP
+    if isinstance(value, ColumnMap):
+        return value
+    if isinstance(value, str):
+        parts = (entry.partition("=") for entry in ENTRY_SEPARATOR.split(value))
+        entries = [(key.strip(), column.strip()) for key, _, column in parts]
+    elif isinstance(value, Mapping):
+        entries = list(value.items())
+    else:
+        raise _syntax_error(value)
+    if not all(isinstance(column, str) and column for _, column in entries):
+        raise _syntax_error(value)
+    _check_keys(entries)
+    return ColumnMap(tuple((str(key), str(column)) for key, column in entries))
+
+
+def _syntax_error(value: object) -> SettingsError:
+    hint = Hint("for example, {column_map}", column_map="path=video-name,start_seconds=t-init,end_seconds=t-end")
+    return SettingsError(Message("{column_map} needs a column for each key, got {}", short_repr(value)), hints=[hint])
+
+
+def _check_keys(entries: list[tuple[str, str]]) -> None:
+    """Raise SettingsError for an unknown key, or for two keys that define the same thing."""
+    key_by_role: dict[str, str] = {}
+    for key, column in entries:
+        if key not in KEYS:
+            hint = f"the key comes first: {column}={key}" if column in KEYS else f"the keys are {', '.join(KEYS)}"
+            raise SettingsError(Message("{column_map}: unknown key {}", short_repr(key)), hints=[hint])
+        role = "end" if KEYS[key].role == "length" else KEYS[key].role
+        if role in key_by_role:
+            cause = Message("{column_map}: {} and {} both define the {}", key_by_role[role], key, role)
+            raise SettingsError(cause, hints=["remove one"])
+        key_by_role[role] = key
