@@ -17,6 +17,7 @@ from ..storage.paths.locations import is_http_url
 from ..storage.paths.member_paths import find_archive_format
 from .archives.base import DamagedArchiveError
 from .archives.packed_video import PackedVideo
+from .checks.frame_size import check_image_size
 from .checks.placeholders import describe_pointer
 from .file_kinds import UNSUPPORTED_IMAGE_SUFFIXES
 from .formats.npy import load_npy
@@ -180,6 +181,11 @@ def _open_file(
     if location.lower().endswith(".mpo"):
         warnings.add("holds several views of one moment, such as a stereo pair; reading the first")
     if not needs_pillow(media.container):
+        try:
+            check_image_size(media.container, identity.location)
+        except MediaError:
+            media.container.close()
+            raise
         return media
     from .formats.animation import open_with_pillow
 
