@@ -80,6 +80,7 @@ from .tables.columns import (
 )
 from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.lerobot import convert_episodes
+from .tables.limits import check_path_length
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
@@ -370,6 +371,7 @@ class _ListReader:
         if text.isdigit() and self._file.lower().endswith(".srt"):  # a subtitle's sequence number
             return False
         with contextlib.suppress(SettingsError):
+            check_path_length(text)
             return path_exists(text) or path_exists(self._resolve_path({"path": "path"}, {"path": text}))
         return False
 
@@ -587,6 +589,7 @@ class _ListReader:
         column = columns.get("path", "")
         # A table without a path column, such as talk.srt, describes a single video.
         path = cell_text(cells.get(column)) if column else self._labeled_video
+        check_path_length(path)
         if self._root is not None and self._root.fields:  # a pattern, such as videos/{youtube_id}.mp4
             return self._root.fill(lambda field: _get_pattern_cell(field, cells, path))
         if not column:

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from itertools import chain, repeat
 from typing import IO, Any, NamedTuple
 
-from ...errors import SettingsError, missing_extra_message, one_line_message, short_repr
+from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
 from ...messages import Message
 from ...outputs.segments.csv import is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
@@ -23,6 +23,7 @@ from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffi
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import PATH_ROLES, column_role, column_words, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
+from .limits import check_column_count, check_line_length, limit_line_length
 
 log = logging.getLogger(__name__)
 
@@ -88,12 +89,18 @@ class _TextFormatDetector:
 
     def read_rows(self, lines: NumberedLines) -> Iterable[TableRow]:
         """Return the rows in the detected format. If no line reveals a format, the file is a plain list."""
+        following = limit_line_length(lines)
         for number, line in lines:
-            if not line.strip():
+            text = line.strip()
+            if not text:
                 continue
-            rows = self._try_known_formats(number, line, lines)
+            _check_is_text(text)
+            if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
+                return _read_json_rows(chain([(number, line)], lines), self._column_map.get("path"))
+            check_line_length(number, line)
+            rows = self._try_known_formats(number, line, following)
             if rows is None:
-                rows = self._try_table(number, line, lines)
+                rows = self._try_table(number, line, following)
             if rows is not None:
                 return rows
             if len(self._preamble) == MAX_PREAMBLE_LINES:  # `_preamble` collects the lines that revealed no format
@@ -103,21 +110,14 @@ class _TextFormatDetector:
                 raise SettingsError("the list is empty")
             with self._explaining_unknown_header(self._preamble):
                 _check_has_no_labels(self._preamble, self._separators, self._is_name)
-        return self._read_as_list(lines)
+        return self._read_as_list(following)
 
     def _try_known_formats(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
-        """Return the file's rows if this line names an existing file, or starts JSON, an EDL or a label file."""
+        """Return the file's rows if this line names an existing file, or starts an EDL or a label file."""
         text = line.strip()
         lines = chain([(number, line)], following)
-        if "\0" in text:
-            raise SettingsError(
-                "not a text file; is it a video? Give videos without this option. "
-                "A list in UTF-16 needs a byte order mark: save it as UTF-8"
-            )
         if self._is_name(text):
             return self._read_as_list(lines)
-        if JSON_START.match(text) and not has_media_suffix(text):
-            return _read_json_rows(lines, self._column_map.get("path"))
         if is_edl_line(text):
             return read_edl_rows(lines, self._is_name)
         if self._tentative_header is not None:  # label files have no header
@@ -209,6 +209,14 @@ class _TextFormatDetector:
         return _read_list_rows(chain(self._preamble, lines), self._is_name)
 
 
+def _check_is_text(line: str) -> None:
+    if "\0" in line:
+        raise SettingsError(
+            "not a text file; is it a video? Give videos without this option. "
+            "A list in UTF-16 needs a byte order mark: save it as UTF-8"
+        )
+
+
 def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name: Callable[[str], bool]) -> None:
     """Raise SettingsError if a plain list seems to be a table without a header, such as `34001;Swiping Left`.
 
@@ -229,7 +237,7 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         header = separator.join(["path", *middle_names, "label"])
         raise SettingsError(
             f"{short_repr(texts[0])} is not a file, but may be a name and a label",
-            hints=[f"name the columns in a line above, such as {header}"],
+            hints=[f"name the columns in a line above, such as {shorten(header, MAX_REPR_CHARACTERS)}"],
         )
 
 
@@ -243,7 +251,9 @@ def _split_cells(line: str, separator: str) -> list[str]:
 def _split_header(text: str, separators: str) -> _Header:
     """Split a line at the separator that gives the most cells."""
     candidates = (_Header(_split_cells(text, separator), separator) for separator in separators)
-    return max(candidates, key=lambda header: len(header.names))
+    header = max(candidates, key=lambda header: len(header.names))
+    check_column_count(header.names)
+    return header
 
 
 def _find_unknown_header(texts: list[str], separators: str) -> list[str]:
@@ -328,8 +338,9 @@ def _check_is_path(place: str, text: str, separators: str) -> None:
             names = ("path", "label") if len(others) == 1 else ("path", "start_seconds", "end_seconds")
             header = separator.join(names)
             raise SettingsError(
-                f"{place}: {short_repr(separator.join(others))} after {path} may be a start and an end, a start and a "
-                f"duration, a label, or belong to the name; name the columns in a line above, such as {header}"
+                f"{place}: {short_repr(separator.join(others))} after {shorten(path, MAX_REPR_CHARACTERS)} "
+                "may be a start and an end, a start and a duration, a label, or belong to the name; "
+                f"name the columns in a line above, such as {header}"
             )
 
 
@@ -360,6 +371,7 @@ def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str
     """
     separator = header.separator
     names = _without_trailing_blanks(header.names)
+    check_column_count(names)
     first_number, first_line = next(lines, (0, ""))
     if _starts_with_row_number(first_line, separator, len(names)):
         names = ["", *names]  # R writes row numbers without a column name
@@ -472,6 +484,7 @@ def _read_json_rows(lines: NumberedLines, path_column: str | None) -> Iterator[T
     """Yield the rows that name videos. `path_column` is the key that does so, if the user has mapped one."""
     for number, value in _iter_json_values(lines):
         for position, item in enumerate(_list_json_items(value, number, path_column), 1):
+            check_column_count(item)
             yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
 
 
@@ -631,7 +644,9 @@ def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
     except ImportError:
         raise SettingsError(missing_extra_message("Parquet", "datasets")) from None
     try:
-        batches = pq.ParquetFile(pa.BufferReader(content)).iter_batches()
+        table = pq.ParquetFile(pa.BufferReader(content))
+        check_column_count(table.schema_arrow.names)
+        batches = table.iter_batches()
         for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
             yield TableRow(f"row {number}", cells)
     except (pa.ArrowException, OSError) as error:
