@@ -18,7 +18,12 @@ from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
-from .analysis.search.text_embeddings import TextEmbedder, checkpoint_inputs, save_text_embeddings
+from .analysis.search.text_embeddings import (
+    TextEmbedder,
+    checkpoint_inputs,
+    save_text_embeddings,
+    warn_about_file_names,
+)
 from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
@@ -639,6 +644,7 @@ def embed_text(
     guard = WriteGuard(checkpoint_inputs(extractor))  # keeps `output` from overwriting a checkpoint
     if output is not None:
         guard.check(output)  # before the model is loaded
+    warn_about_file_names(texts)
     embedder = TextEmbedder(extractor)
     embeddings = embedder.embed_tokens(texts) if pool == "tokens" else embedder(texts)
     if output is not None:

@@ -84,7 +84,13 @@ from .tables.limits import check_path_length
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
-from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
+from .tables.table_readers import (
+    PARQUET_SIGNATURE,
+    WORKBOOK_SIGNATURE,
+    read_parquet_rows,
+    read_text_rows,
+    read_workbook_rows,
+)
 
 log = logging.getLogger(__name__)
 
@@ -307,9 +313,9 @@ def _read_rows(opened: Any, reader: _ListReader) -> Iterable[TableRow]:
     if not isinstance(opened, BufferedReader):  # sys.stdin was replaced by a text stream
         return read_text_rows(opened, is_name, fields=fields, column_map=column_map)
     first_bytes = opened.peek(8)
-    if first_bytes.startswith(b"PK\x03\x04"):  # a ZIP archive, as an .xlsx file is
+    if first_bytes.startswith(WORKBOOK_SIGNATURE):
         return read_workbook_rows(BytesIO(opened.read()), is_name, fields, column_map)
-    if first_bytes.startswith(b"PAR1\x15"):  # Parquet; the fifth byte rules out a text that starts with "PAR1"
+    if first_bytes.startswith(PARQUET_SIGNATURE):
         return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if first_bytes.startswith(signature):

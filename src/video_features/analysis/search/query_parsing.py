@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import csv
-import io
-import json
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from os import PathLike, fspath
-from pathlib import PurePath
 from typing import Any
 
 import numpy as np
@@ -18,7 +14,9 @@ import numpy.typing as npt
 from PIL import Image
 
 from ...errors import SettingsError, short_repr
-from ...inputs.tables.cells import has_media_suffix, parse_time_pair, try_parse_time
+from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
+from ...inputs.tables.column_mapping import format_columns
+from ...inputs.tables.table_readers import read_text_table
 from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.segments import SegmentRow
@@ -29,8 +27,8 @@ ImageInput = str | PathLike[str] | Image.Image | npt.NDArray[np.uint8]
 MomentInput = str | PathLike[str] | Video | SegmentRow
 
 IMAGE_SUFFIXES = (".jpg", ".jpeg", ".png", ".webp", ".bmp", ".tif", ".tiff", ".heic")
-JSON_SUFFIXES = (".jsonl", ".json")
-QUERY_FILE_SUFFIXES = (".txt", ".csv", ".tsv", *JSON_SUFFIXES)
+TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".json", ".xlsx", ".parquet")
+QUERY_FILE_SUFFIXES = (".txt", *TABLE_SUFFIXES)
 INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 # The keys or columns of a file of queries, and the argument of `search` that each stands for.
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
@@ -74,54 +72,33 @@ def parse_queries(**arguments: Any) -> list[Query]:
 
 
 def read_queries(file: str | PathLike[str]) -> list[Query]:
-    """Read one text per line, or JSON Lines or CSV with one of the `FILE_KEYS` in each row."""
+    """Read one text per line, or a table with one of the `FILE_KEYS` in each row."""
     name = fspath(file)
     queries = []
-    for line_number, row in _iter_rows(name):
-        kinds_and_values = [(FILE_KEYS[key], value) for key, value in row.items() if key in FILE_KEYS and value]
+    for number, row in enumerate(_iter_rows(name), start=1):
+        kinds_and_values = [(FILE_KEYS[key], value) for key, value in row.cells.items() if key in FILE_KEYS and value]
         try:
             if len(kinds_and_values) != 1:
-                raise SettingsError('expected one of query, image, like and said, as in {"query": "a dog"}')
-            queries.append(_parse_query(*kinds_and_values[0], line_number))
+                raise SettingsError(
+                    'expected one of query, image, like and said, as in {"query": "a dog"}',
+                    hints=[f"the table's columns are {format_columns(row.cells)}"],
+                )
+            queries.append(_parse_query(*kinds_and_values[0], number))
         except SettingsError as error:
-            raise SettingsError(Message("{}, line {}: {}", name, line_number, error)) from None
+            raise SettingsError(Message("{}, {}: {}", name, row.place, error)) from None
     if not queries:
         raise SettingsError(f"{name}: no queries; write one per line")
     return queries
 
 
-def _iter_rows(file: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    """Yield the line number and the cells of each row of a file of queries."""
-    content = read_text_file(file, file)
-    suffix = PurePath(file).suffix.lower()
-    if suffix in (".csv", ".tsv"):
-        yield from _iter_csv_rows(file, content, "," if suffix == ".csv" else "\t")
+def _iter_rows(file: str) -> Iterator[TableRow]:
+    if file.lower().endswith(TABLE_SUFFIXES):
+        yield from read_text_table(file, FILE_KEYS, strict=False)
         return
-    if suffix in JSON_SUFFIXES and content.lstrip().startswith("["):
-        raise SettingsError(f'{file}: expected JSON Lines, found an array; write one {{"query": "a dog"}} per line')
-    for number, line in enumerate(content.split("\n"), start=1):
-        line = line.strip("\ufeff \t")
-        if line:
-            yield number, _parse_json_object(line) if suffix in JSON_SUFFIXES else {"query": line}
-
-
-def _iter_csv_rows(file: str, content: str, delimiter: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    reader = csv.reader(io.StringIO(content), delimiter=delimiter)
-    header = [name.strip().lower() for name in next(reader, [])]
-    if FILE_KEYS.keys().isdisjoint(header):
-        raise SettingsError(f"{file}, line 1: expected a header with the column query, image, like or said")
-    for cells in filter(any, reader):
-        if any(cells[len(header) :]):
-            raise SettingsError(f'{file}, line {reader.line_num}: more cells than columns; put the query in "quotes"')
-        yield reader.line_num, dict(zip(header, cells, strict=False))
-
-
-def _parse_json_object(line: str) -> Mapping[str, Any]:
-    try:
-        value = json.loads(line)
-    except (ValueError, RecursionError):
-        return {}
-    return value if isinstance(value, dict) else {}
+    for number, line in enumerate(read_text_file(file, file).split("\n"), start=1):
+        text = line.strip("\ufeff \t")
+        if text:
+            yield TableRow(f"line {number}", {"query": text})
 
 
 def _parse_query(name: str, value: object, number: int) -> Query:
@@ -136,14 +113,16 @@ def _parse_query(name: str, value: object, number: int) -> Query:
         )
     if name == "said":
         return SpokenQuery(value)
-    option = _get_option_for_file(value)  # such as "image" for a text that ends in .jpg
-    # `Path.is_file` would raise an error for a text that is too long to be a file name.
-    if option and os.path.isfile(value):  # noqa: PTH113
+    option = find_option_for_file(value)
+    if option:
         raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
     return TextQuery(value)
 
 
-def _get_option_for_file(name: str) -> str | None:
+def find_option_for_file(name: str) -> str | None:
+    """If a text names an existing file, return the option of `search` that takes such files, such as "image"."""
+    if not os.path.isfile(name):  # noqa: PTH113  # `Path.is_file` raises an error for a long text
+        return None
     if name.lower().endswith(IMAGE_SUFFIXES):
         return "image"
     if name.lower().endswith(QUERY_FILE_SUFFIXES):

@@ -2,28 +2,36 @@
 
 from __future__ import annotations
 
-import json
 import logging
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from pathlib import PurePath
 from typing import Any
 from zipfile import BadZipFile, ZipFile
 
 import numpy as np
 
-from ...errors import SettingsError
+from ...errors import SettingsError, short_repr
 from ...extraction import Extractor, Stream, normalize_embeddings
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.predictions.zero_shot import Calibration, to_unit_length
+from ...inputs.tables.cells import TableRow, cell_text
+from ...inputs.tables.column_mapping import format_columns
+from ...inputs.tables.table_readers import read_text_table
 from ...messages import Message, either
 from ...results.vectors import Vectors
 from ...storage import Storage
-from ...storage.text_files import read_text_file
+from ...storage.mounts import find_forbidden_characters
+from ...storage.paths.locations import display_location
 from ...storage.write_guard import GuardedFolder, LazyInputs, PathLike, WriteGuard
+from .query_parsing import find_option_for_file
 
 log = logging.getLogger(__name__)
 
 TEXT_BATCH_SIZE = 256
+QUERY_COLUMNS = ("qid", "query")
+MAX_QID_BYTES = 200  # file systems allow 255 per name
 
 
 class TextEmbedder:
@@ -52,17 +60,42 @@ class TextEmbedder:
         states: list[Vectors] = self._encode.tokens(texts)
         return list(map(to_unit_length, states)) if self._stream.postprocess is normalize_embeddings else states
 
+    def embed_with_tokens(self, texts: Sequence[str]) -> Iterator[tuple[Vectors, Vectors]]:
+        """Return each text's embedding (D,) and last hidden state (tokens, width), neither of them normalized."""
+        _check_has_tokens(self._stream, self._encode)
+        if not hasattr(self._encode, "embed_with_tokens"):  # a plug-in's encoder
+            return zip(self._encode(texts), self._encode.tokens(texts), strict=True)
+        warning = self.describe_truncation(texts)
+        if warning:
+            log.warning(warning)
+        embeddings, tokens = self._encode.embed_with_tokens(texts)
+        return zip(embeddings, tokens, strict=True)
+
     def describe_truncation(self, texts: Sequence[str]) -> str | None:
         """Return a warning if the encoder would truncate a text. None if it would not, or does not report it."""
         return self._encode.describe_truncation(texts) if hasattr(self._encode, "describe_truncation") else None
 
 
+def warn_about_file_names(texts: Sequence[str]) -> None:
+    name = next((text for text in texts if find_option_for_file(text)), None)
+    if name is not None:
+        log.warning(
+            "%r is a file, but its name is embedded, not its content; "
+            "pass the texts themselves, or a table of qid and query to `embed-text --queries`",
+            name,
+        )
+
+
 def save_text_embeddings(embeddings: Vectors | list[Vectors], path: PathLike, guard: WriteGuard) -> None:
     """Save embeddings as .npy. Per-token features are zero-padded, or saved as one array per text in a .npz file."""
+    suffix = PurePath(path).suffix.lower()
+    is_archive = isinstance(embeddings, list) and suffix == ".npz"
+    if suffix not in ("", ".npy") and not is_archive:
+        log.warning("%s is written in the .npy format, despite its suffix; name it .npy", display_location(str(path)))
     with guard.write(path) as temporary, temporary.open("xb") as file:
         if not isinstance(embeddings, list):
             np.save(file, embeddings)
-        elif str(path).lower().endswith(".npz"):
+        elif is_archive:
             np.savez(file, *embeddings)
         else:
             length = max(map(len, embeddings))
@@ -73,23 +106,18 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
     """Embed a benchmark's text queries, save one file per query as its code expects, and return their number.
 
     Args:
-        file: JSON Lines with `qid` and `query`, as in the annotations of QVHighlights.
+        file: A table with `qid` and `query`, as in the annotations of QVHighlights.
         folder: Receives `qid1.npz` and so on, with `last_hidden_state` (tokens, width) and `pooler_output` (D,).
     """
-    queries: dict[int, str] = {}
-    for qid, query in _read_queries(file):
-        if queries.setdefault(qid, query) != query:
-            raise SettingsError(f"{file}: two queries have the qid {qid}")
-    if not queries:
-        raise SettingsError(f"{file}: no queries")
+    queries = _read_queries(file)
     target = GuardedFolder(folder, "embed-text", WriteGuard(file, checkpoint_inputs(extractor)), _is_query_file)
+    _check_file_names(queries, target.storage)
     target.check(*(f"qid{qid}.npz" for qid in queries))
-    stream, encode = _load_text_tower(extractor)
-    _check_has_tokens(stream, encode)
+    embedder = TextEmbedder(extractor)
     for start in range(0, len(queries), TEXT_BATCH_SIZE):
         qids = list(queries)[start : start + TEXT_BATCH_SIZE]
         texts = [queries[qid] for qid in qids]
-        for qid, tokens, embedding in zip(qids, encode.tokens(texts), encode(texts), strict=True):
+        for qid, (embedding, tokens) in zip(qids, embedder.embed_with_tokens(texts), strict=True):
             with target.write(f"qid{qid}.npz") as temporary, temporary.open("xb") as output:
                 np.savez(output, last_hidden_state=tokens, pooler_output=embedding)
     return len(queries)
@@ -111,20 +139,52 @@ def _is_query_file(storage: Storage, name: str) -> bool:
     return False
 
 
-def _read_queries(file: str) -> Iterator[tuple[int, str]]:
-    """Yield (query ID, text) for each line of a JSON Lines file."""
-    for number, line in enumerate(read_text_file(file, file).split("\n"), start=1):
-        line = line.strip("\ufeff \t")  # concatenated files have byte order marks in the middle
-        if not line:
-            continue
-        try:
-            item = json.loads(line)
-            qid, query = int(item["qid"]), item["query"]
-            if query is None or isinstance(query, (list, dict)) or not str(query).strip():
-                raise ValueError
-            yield qid, str(query)
-        except (ValueError, KeyError, TypeError, ArithmeticError, RecursionError):
-            raise SettingsError(f'{file}, line {number}: expected {{"qid": 1, "query": "a text"}}') from None
+def _read_queries(file: str) -> dict[str, str]:
+    """Return {ID: text}. IDs keep their spelling, unless they are all plain digits: then 007 becomes 7."""
+    pairs = [_parse_query_row(row, file) for row in read_text_table(file, QUERY_COLUMNS)]
+    if not pairs:
+        raise SettingsError(f"{file}: no queries")
+    if all(qid.isdecimal() for qid, _ in pairs):
+        padded = next((qid for qid, _ in pairs if qid != str(int(qid))), None)
+        if padded is not None:
+            log.warning("%s: all IDs are numbers, so %s is saved as qid%d.npz", file, padded, int(padded))
+        pairs = [(str(int(qid)), query) for qid, query in pairs]
+    queries: dict[str, str] = {}
+    for qid, query in pairs:
+        if queries.setdefault(qid, query) != query:
+            raise SettingsError(f"{file}: two queries have the qid {qid}", hints=["give each query its own"])
+    return queries
+
+
+def _parse_query_row(row: TableRow, file: str) -> tuple[str, str]:
+    """Return a row's query ID and text."""
+    for column in QUERY_COLUMNS:
+        cell = row.cells.get(column)
+        if isinstance(cell, (list, dict)) or not cell_text(cell):
+            found = f"{column}={short_repr(cell)}" if column in row.cells else f"only {format_columns(row.cells)}"
+            raise SettingsError(f'{file}, {row.place}: expected {{"qid": 1, "query": "a text"}}, found {found}')
+    qid = cell_text(row.cells["qid"])
+    if not qid.isprintable() or re.search(r"[/\\]", qid) or len(qid.encode()) > MAX_QID_BYTES:
+        raise SettingsError(
+            f"{file}, {row.place}: the qid is part of a file name, and cannot be {short_repr(qid)}",
+            hints=[f"use at most {MAX_QID_BYTES} bytes, without slashes or control characters"],
+        )
+    return qid, str(row.cells["query"])
+
+
+def _check_file_names(qids: Collection[str], storage: Storage) -> None:
+    """Refuse IDs that the file system does not allow in a name, and warn about IDs that it may not tell apart."""
+    root = storage.local_path("")
+    forbidden = [] if root is None else find_forbidden_characters(root, "".join(qids))
+    if forbidden:
+        cause = f"the file system of {root} does not allow these characters in a name: {' '.join(forbidden)}"
+        raise SettingsError(cause, hints=["remove them from the qids"])
+    spellings: dict[str, str] = {}
+    for qid in qids:
+        other = spellings.setdefault(qid.casefold(), qid)
+        if other != qid:
+            log.warning("the qids %s and %s share one file where names ignore case, as on macOS", other, qid)
+            return
 
 
 def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 import click
@@ -11,6 +12,8 @@ from ...models.custom.arguments import open_feature
 from ...runner.request import Request
 from ...storage.paths.locations import display_location
 from ..completion import complete_feature, model_option
+
+log = logging.getLogger(__name__)
 
 
 @click.command("embed-text", short_help="Embed texts for text-to-video search.")
@@ -30,8 +33,8 @@ from ..completion import complete_feature, model_option
 @click.option(
     "--queries",
     metavar="FILE",
-    help="Instead of TEXTS, embed a benchmark's queries (JSON lines with qid and query). Writes one qidN.npz per query "
-    "into the --output folder, including token features, as QVHighlights expects.",
+    help="Instead of TEXTS, embed a benchmark's queries (a table with qid and query). Writes one qidID.npz per query "
+    "into the --output folder, with token features and without normalization, as QVHighlights expects.",
 )
 @click.option(
     "-o", "--output", metavar="FILE", help="Output path.  [default: texts.npy; with --queries, the folder texts]"
@@ -54,6 +57,8 @@ def embed_text(
         raise SettingsError("TEXTS and --queries are mutually exclusive")
     if queries is not None:
         settings.pop("pool", None)  # the output files of `--queries` always include token features
+        if settings.get("normalize"):
+            log.warning("--normalize does not apply to --queries; normalize the saved features when you load them")
         (extractor,) = Request.from_settings([open_feature(feature)], settings).build_extractors()
         folder = output or "texts"
         num_files = embed_queries(queries, folder, extractor)

@@ -34,7 +34,7 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
 @click.option(
     "--queries",
     metavar="FILE",
-    help="Read queries from a text file with one query per line, or from JSON Lines or CSV with a field named "
+    help="Read queries from a text file with one query per line, or from a table with a field named "
     "query, image, like or said.",
 )
 @click.option("--top", type=int, metavar="N", help="Maximum number of hits per query.  [default: 10; with --said, all]")

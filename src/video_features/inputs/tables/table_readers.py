@@ -12,13 +12,16 @@ import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import chain, repeat
+from itertools import chain, dropwhile, islice, repeat
+from pathlib import Path
 from typing import IO, Any, NamedTuple
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
 from ...messages import Message
 from ...outputs.segments.csv import is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
+from ...storage.text_files import read_text_file
 from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import PATH_ROLES, column_role, column_words, is_header, looks_like_data
@@ -28,6 +31,8 @@ from .limits import check_column_count, check_line_length, limit_line_length
 log = logging.getLogger(__name__)
 
 SEPARATORS = ",;\t|"
+WORKBOOK_SIGNATURE = b"PK\x03\x04"  # an .xlsx file is a ZIP archive
+PARQUET_SIGNATURE = b"PAR1\x15"  # the fifth byte rules out a text that starts with "PAR1"
 MAX_PREAMBLE_LINES = 20  # a file with no header or obvious path in this many lines is read as a plain list
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
@@ -63,8 +68,79 @@ def read_text_rows(
         fields: The columns that a `video_root` pattern names. A line that has them all is the header.
         column_map: The columns that the user has named. A line that has one of them is the header.
     """
-    numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
-    return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(numbered)
+    return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(_number_lines(lines))
+
+
+def read_text_table(file: str, columns: Collection[str], *, strict: bool = True) -> Iterator[TableRow]:
+    """Yield the rows of a table of free text, such as queries: CSV, JSON (Lines), Parquet or .xlsx.
+
+    No row is taken for a comment, and no cell for a path. Raises SettingsError, whose message names the file.
+
+    Args:
+        columns: Lowercase names, one of which must be in the header. In CSV and .xlsx, the header is lowercased.
+        strict: Whether to refuse CSV with misplaced quotes.
+    """
+    content = _read_if_binary_table(file)
+    text = "" if content else read_text_file(file, file)
+    try:
+        if content.startswith(PARQUET_SIGNATURE):
+            yield from read_parquet_rows(content)
+        elif content:
+            lines = _read_sheet_as_tsv(io.BytesIO(content), columns)
+            yield from _read_below_header(_number_lines(lines), "\t", columns, strict=strict)
+        elif text.lstrip("\ufeff \t\n").startswith(("{", "[")):
+            yield from _read_json_objects(_number_lines(io.StringIO(text)))
+        else:
+            # A header with a single column shows no separator, so the first one is used.
+            separators = f"\t{SEPARATORS}" if file.lower().endswith(".tsv") else SEPARATORS
+            yield from _read_below_header(_number_lines(io.StringIO(text)), separators, columns, strict=strict)
+    except SettingsError as error:
+        raise SettingsError(Message("{}: {}", file, error)) from None
+
+
+def _read_if_binary_table(file: str) -> bytes:
+    """Return the content of a workbook or a Parquet file, and b"" for anything else."""
+    with log_and_ignore((OSError, RuntimeError), log, "Reading %s as text", file):  # which reports the error
+        path = Path(file).expanduser()
+        if path.is_file():  # a pipe can be read only once
+            with path.open("rb") as opened:
+                if opened.peek().startswith((WORKBOOK_SIGNATURE, PARQUET_SIGNATURE)):
+                    return opened.read()
+    return b""
+
+
+def _read_below_header(
+    lines: NumberedLines, separators: str, columns: Collection[str], *, strict: bool
+) -> Iterator[TableRow]:
+    """Return the CSV rows below the first line that has one of the lowercase `columns`."""
+    lines = limit_line_length(lines)
+    skipped = []
+    for _, line in islice(lines, MAX_PREAMBLE_LINES):
+        header = _split_header(line.strip(" \r\n").lower(), separators)
+        # Below other lines, a lone word such as "image" may be one of the texts.
+        may_be_header = len(header.names) > 1 or not skipped
+        if may_be_header and any(name in columns for name in header.names):
+            return _read_csv_rows(header, lines, is_name=lambda cell: True, strict=strict)
+        if line.strip():
+            skipped.append(line.strip())
+    if skipped:
+        raise SettingsError(f"expected JSON, or a header with {' or '.join(columns)}, found {short_repr(skipped[0])}")
+    return iter(())
+
+
+def _read_json_objects(lines: NumberedLines) -> Iterator[TableRow]:
+    """Yield the objects of JSON Lines, or of a JSON array."""
+    for number, value in _iter_json_values(dropwhile(lambda numbered: not numbered[1].strip(), lines)):
+        is_array = isinstance(value, list)
+        for position, item in enumerate(value if is_array else [value], 1):
+            place = f"line {number}, item {position}" if is_array else f"line {number}"
+            if not isinstance(item, dict):
+                raise SettingsError(f"{place}: expected an object with named fields, found {short_repr(item)}")
+            yield TableRow(place, item)
+
+
+def _number_lines(lines: Iterable[str]) -> NumberedLines:
+    return enumerate((line.lstrip("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
 
 
 class _Header(NamedTuple):
@@ -364,10 +440,13 @@ def _read_headerless_rows(pattern: str, lines: NumberedLines) -> Iterator[TableR
             raise SettingsError(f"line {number}: expected the format of the first line, found {short_repr(line)}")
 
 
-def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str], bool]) -> Iterator[TableRow]:
+def _read_csv_rows(
+    header: _Header, lines: NumberedLines, is_name: Callable[[str], bool], *, strict: bool = True
+) -> Iterator[TableRow]:
     """Yield the rows below the header. Raises SettingsError for a row that is malformed.
 
-    `is_name` checks whether a file with a given name exists.
+    `is_name` checks whether a cell must be kept as written, as the name of an existing file is. Unless `strict`,
+    misplaced quotes are accepted, and spaces at the start of a cell are kept.
     """
     separator = header.separator
     names = _without_trailing_blanks(header.names)
@@ -381,7 +460,7 @@ def _read_csv_rows(header: _Header, lines: NumberedLines, is_name: Callable[[str
     names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
 
     texts = chain([first_line], (line for _, line in lines))
-    for record in _iter_csv_records(texts, separator, first_number):
+    for record in _iter_csv_records(texts, separator, first_number, strict=strict):
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
         _check_record(record, names, separator)
@@ -425,9 +504,9 @@ class _CsvRecord(NamedTuple):
     last_line: int  # a quoted cell may span several lines
 
 
-def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int) -> Iterator[_CsvRecord]:
+def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *, strict: bool) -> Iterator[_CsvRecord]:
     """Parse CSV lines, which are numbered from `first_number`, and skip blank records."""
-    reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
+    reader = csv.reader(texts, delimiter=separator, skipinitialspace=strict, strict=strict)
     number = first_number
     try:
         for cells in reader:

@@ -91,12 +91,19 @@ class TextEncoder:
 
         The result includes the start and end tokens, but no padding tokens.
         """
+        return self.embed_with_tokens(texts)[1]
+
+    def embed_with_tokens(self, texts: Sequence[str]) -> tuple[list[Array], list[Array]]:
+        """Return each text's embedding, and the result of `tokens`, from one pass of the model."""
+        embeddings: list[Array] = []
         padded: list[Array] = []
-        for _, _, features in self.run_batches(texts):
+        for _, batch, features in self.run_batches(texts):
             if features is None:
                 raise SettingsError(f"{self.name} does not expose token features", hints=["use clip or siglip"])
+            embeddings.extend(batch)
             padded.extend(features)
-        return [features[self._find_text_positions(text)] for text, features in zip(texts, padded, strict=True)]
+        tokens = [features[self._find_text_positions(text)] for text, features in zip(texts, padded, strict=True)]
+        return embeddings, tokens
 
     def _find_text_positions(self, text: str) -> Array:
         """Return the positions of the tokens that are not padding."""
