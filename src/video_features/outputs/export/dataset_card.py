@@ -26,6 +26,7 @@ from typing import Any, ClassVar
 
 import yaml
 
+from ...errors import escape_unprintable
 from ...storage.atomic_write import short_hash
 from ..provenance import Provenance
 from .hub_upload import suggest_conversion
@@ -36,6 +37,8 @@ MARKER_PATTERN = re.compile(r"<!-- video-features push: (?:begin (\w+))?.*?-->(?
 FRONT_MATTER_PATTERN = re.compile(r"\s*^---[ \t]*\r?\n(.*?)^---[ \t]*(?:\r?\n|\Z)", re.DOTALL | re.M)
 PUSHED_FILE_PATTERN = re.compile(r".*-\d+-[0-9a-f]{8}\.parquet")
 INVALID_CONFIG_CHARS = re.compile(r"[<>:/\\|?*]")  # the `datasets` library rejects these in config names
+# Characters that may start Markdown, HTML, math or an emoji code. An underscore inside a word does not.
+MARKUP = re.compile(r"[\\`*<>\[\]&~$|\n\r]|(?<![^\W_])_|_(?![^\W_])|:\w+:")
 
 
 DESCRIPTION_TEMPLATE = """Features of videos, with the time span of each row.
@@ -183,12 +186,29 @@ def _render_provenance(group: FeatureGroup) -> str:
     lines = [f"### {group.title}", ""]
     for name, value in group.provenance.settings.items():
         if value is not None:
-            lines.append(f"- {name}: {value if isinstance(value, str) else json.dumps(value)}")
+            lines.append(f"- {name}: {_render_value(value)}")
     for key, weights in group.provenance.weights.items():
         license = f"licence {weights.licence}" if weights.licence else ""
         facts = [f"SHA-256 `{weights.sha256}`", weights.source, license, weights.paper]
         lines.append(f"- weights of {key}: {', '.join(fact for fact in facts if fact)}")
     return "\n".join([*lines, ""])
+
+
+def _render_value(value: Any) -> str:
+    """Return Markdown that displays a setting as it was typed. Text that could be markup becomes a code span."""
+    if isinstance(value, list | tuple) and value and all(isinstance(item, str) for item in value):
+        return ", ".join(map(_to_code_span, value))
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return _to_code_span(text) if MARKUP.search(text) else text
+
+
+def _to_code_span(text: str) -> str:
+    text = escape_unprintable(text)  # a line break could end the span
+    fence = "`"
+    while fence in text:
+        fence += "`"
+    padding = " " if text != text.strip("` ") else ""  # Markdown removes one space at each end
+    return f"{fence}{padding}{text}{padding}{fence}"
 
 
 def _wrap_in_markers(description: str) -> str:
