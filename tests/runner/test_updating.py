@@ -953,6 +953,46 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     assert summarize(extract_colour()) == [("done", "moved")]
 
 
+@pytest.mark.parametrize("is_move_recorded", [False, True])
+def test_overwrite_replaces_the_outputs_under_a_former_name(
+    is_move_recorded: bool, destination: dict[str, str]
+) -> None:
+    write(v__a=1)
+    extract_colour(**destination)
+    Path("v/a.avi").rename("v/b.avi")
+    if is_move_recorded:
+        extract_colour(**destination)
+    folder, format = destination["output"], destination["format"]
+    dry_run = command(f"extract colour v -o {folder} --format {format} --frame-step 2 --overwrite --dry-run")
+    assert "would remove a (colour)" in dry_run.output
+    extract_colour(**destination, frame_step=2, overwrite=True)
+    assert [video.name for video in open_index(folder).videos] == ["b"]
+    assert [len(features) for features in iter_features(folder)] == [1]  # one of two frames
+    assert [len(load_features(folder, video=name)) for name in ("v/a.avi", "a", "b")] == [1, 1, 1]
+
+
+def test_interrupted_overwrite_hides_outdated_outputs_and_resumes() -> None:
+    write(v__a=1)
+    extract_colour()
+    Path("v/a.avi").rename("v/b.avi")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("video_features.runner.job.remove_outdated_outputs", lambda prepared: None)
+        extract_colour(frame_step=2, overwrite=True)
+    assert len(open_index("out").load("v/a.avi")) == 1
+    extract_colour(frame_step=2, overwrite=True)
+    assert not list(Path("out/colour").glob("a_*"))
+
+
+def test_repair_of_a_renamed_video_keeps_its_former_path() -> None:
+    write(v__a=1)
+    extract_colour()
+    Path("v/a.avi").rename("v/b.avi")
+    extract_colour()
+    Path("out/colour/b_colour.npy").write_bytes(b"")
+    extract_colour()
+    assert [video.name for video in open_index("out").videos] == ["b"]
+
+
 def test_table_warns_about_a_replaced_video(caplog: pytest.LogCaptureFixture) -> None:
     write(v__a=1)
     extract_colour()

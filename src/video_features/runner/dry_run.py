@@ -25,6 +25,7 @@ from ..inputs.tasks import Task, flatten_tasks
 from ..media import MediaSource
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
+from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
 from ..results.selectors import format_output_title
@@ -43,7 +44,7 @@ from .resume.known_videos import count_missing
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
-from .resume.update_decision import Verb, decide_removals
+from .resume.update_decision import Removal, Verb, decide_outdated_removals, decide_removals
 
 log = logging.getLogger(__name__)
 
@@ -242,18 +243,27 @@ class DryRun:
     def find_gone_videos(self) -> tuple[list[str], int, int]:
         """Report the videos that have outputs but no longer exist. Call this after `iter_plans`.
 
-        Returns a description of each removal that `prune` would make, the number of missing videos whose outputs would
+        Returns a description of each removal that the run would make, the number of missing videos whose outputs would
         remain, and the number of videos whose outputs would be removed.
         """
         if not self.has_outputs:
             return [], 0, 0
         index = self._folder.open_index()
-        removals = decide_removals(index, PruneScope(index, self._folders, self._run)) if self._run.prune else []
-        if removals:
-            self._folder.remove(output for removal in removals for output in removal.outputs)
-            index = self._folder.open_index()
-        num_pruned = len({removal.source.path for removal in removals})
-        return [removal.reason for removal in removals], count_missing(index, self._features), num_pruned
+        outdated, pruned = [], []
+        if self._run.overwrite:
+            outdated = decide_outdated_removals(index, self._folder.decider.provenance.values())
+            index = self._simulate_removals(outdated, index)
+        if self._run.prune:
+            pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
+            index = self._simulate_removals(pruned, index)
+        num_pruned = len({removal.source.path for removal in pruned})
+        return [removal.reason for removal in (*outdated, *pruned)], count_missing(index, self._features), num_pruned
+
+    def _simulate_removals(self, removals: list[Removal], index: OutputIndex) -> OutputIndex:
+        if not removals:
+            return index
+        self._folder.remove(output for removal in removals for output in removal.outputs)
+        return self._folder.open_index()
 
 
 def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
 from ..outputs.provenance import OutputMetadata
+from ..outputs.readers.videos.saved_videos import SavedSource
 from ..results import Outcome
 from ..runtimes.openvino_cache import OpenVinoCache
 from .background_conversion import start_conversion
@@ -15,8 +16,8 @@ from .benchmark_files import remove_benchmark_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
 from .resume.known_videos import count_missing, open_run_index
-from .resume.prune_scope import PruneScope
-from .resume.update_decision import decide_removals
+from .resume.prune_scope import PruneScope, is_file_gone
+from .resume.update_decision import Removal, decide_outdated_removals, decide_removals
 
 log = logging.getLogger(__name__)
 
@@ -25,11 +26,27 @@ def prune_outputs(prepared: PreparedRun) -> int:
     """Remove the outputs of videos that are gone from the input folders, and return the number of these videos."""
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
-    removals = decide_removals(index, scope)
+    removed = _remove(prepared, decide_removals(index, scope), scope.is_gone)
+    return len({removal.source.path for removal in removed})
+
+
+def remove_outdated_outputs(prepared: PreparedRun) -> None:
+    """Complete `overwrite`: remove the outputs with other settings that remain under former names of videos."""
+    known = prepared.decider.known
+    # A run that has only skipped a few files does not list the output folder.
+    if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
+        return
+    index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
+    removals = decide_outdated_removals(index, prepared.decider.provenance.values())
+    if removals:
+        _remove(prepared, removals, is_file_gone)
+
+
+def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:
     if prepared.recipe is not None and isinstance(prepared.root, Path):
         names = {output.name for removal in removals for output in removal.outputs}
         remove_benchmark_files(prepared.recipe, prepared.root, names, prepared.run)
-    return len({removal.source.path for removal in remove_outputs(removals, scope, prepared.run)})
+    return remove_outputs(removals, is_gone, prepared.run)
 
 
 def write_recipe_files(prepared: PreparedRun) -> None:

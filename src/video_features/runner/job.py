@@ -20,7 +20,7 @@ from ..storage.paths.locations import Location
 from .engines.base import Observer
 from .engines.executor_factory import choose_executor
 from .engines.process_executor import stop_probe_process
-from .finishing import count_missing_videos, prune_outputs, write_recipe_files
+from .finishing import count_missing_videos, prune_outputs, remove_outdated_outputs, write_recipe_files
 from .notices import RunNotices
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
@@ -164,6 +164,8 @@ class Job:
         if prepared.inputs.has_unlisted_members:
             # The videos inside the archives are known by now, so register the complete list.
             register_run(prepared, replaces=True)
+        if run.overwrite and is_writable and scheduler.has_local_videos:
+            remove_outdated_outputs(prepared)
         if run.prune:
             self.num_pruned = prune_outputs(prepared)
         if self._has_outcomes:

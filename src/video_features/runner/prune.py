@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -18,12 +18,12 @@ from ..outputs.formats import DatasetFormat
 from ..outputs.readers.caching.cached_folder import CachedFolder
 from ..outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ..outputs.readers.layouts.sidecar_outputs import SidecarOutput, list_possible_files, read_sidecar
+from ..outputs.readers.videos.saved_videos import SavedSource
 from ..settings import RunSettings
 from ..storage import Storage, open_storage
 from ..storage.locks.claims import ClaimManager
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
-from .resume.prune_scope import PruneScope
 from .resume.update_decision import Removal
 
 log = logging.getLogger(__name__)
@@ -47,7 +47,9 @@ def check_folders_have_videos(folders: Sequence[Location], videos: Sequence[Vide
             raise SettingsError(f"{folder}: has no videos, so nothing is pruned; is its disk mounted?")
 
 
-def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSettings) -> list[Removal]:
+def remove_outputs(
+    removals: Sequence[Removal], is_gone: Callable[[SavedSource], bool], run: RunSettings
+) -> list[Removal]:
     """Remove the outputs of videos that are still gone, and return the removals that were made. Raises OutputError."""
     assert run.output_path is not None
     storage = open_storage(run.output_path)
@@ -60,7 +62,7 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
         # Remove the outputs under a video's former names first. If only these outputs survived an interruption, a
         # former name would be mistaken for the video's current name.
         for removal in sorted(removals, key=lambda removal: not removal.source.is_former):
-            if not _has_intact_replacements(removal) or not scope.is_gone(removal.gone):
+            if not _has_intact_replacements(removal) or not is_gone(removal.gone):
                 continue
             log.info("Removing %s", removal.reason)
             removed.append(removal)
@@ -71,7 +73,7 @@ def remove_outputs(removals: Sequence[Removal], scope: PruneScope, run: RunSetti
                     _remove_files(output, storage, claims)
     # Outputs in sharded datasets share their files, so they are removed together, once per dataset.
     for (format, _), entries in by_dataset.items():
-        _remove_from_dataset(DatasetSink(run.output_path, format), entries, scope, run.claim_seconds)
+        _remove_from_dataset(DatasetSink(run.output_path, format), entries, is_gone, run.claim_seconds)
     return removed
 
 
@@ -119,7 +121,10 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
 
 
 def _remove_from_dataset(
-    sink: DatasetSink, items: Sequence[tuple[Removal, DatasetOutput]], scope: PruneScope, claim_seconds: float
+    sink: DatasetSink,
+    items: Sequence[tuple[Removal, DatasetOutput]],
+    is_gone: Callable[[SavedSource], bool],
+    claim_seconds: float,
 ) -> None:
     provenance = items[0][1].stored_metadata.provenance
     folder = sink.get_folder(provenance)
@@ -127,5 +132,5 @@ def _remove_from_dataset(
         if not is_acquired:
             raise OutputError(f"{folder}: another run is packing these videos; prune again when it has finished")
         # Check again: a video may have come back while this process waited for the lock.
-        entries = [output.video.entry for removal, output in items if scope.is_gone(removal.gone)]
+        entries = [output.video.entry for removal, output in items if is_gone(removal.gone)]
         Packer(sink.get_dataset(provenance), provenance.feature).drop(entries)

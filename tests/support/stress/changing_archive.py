@@ -144,6 +144,7 @@ class Archive:
         self.has_missing_input = False  # a run started after its folder had moved, which stays a failure, like a typo
         self.embedded = embedded
         self.history: list[str] = []
+        self.settings: dict[str, Any] = {}
         self._counter = self._contents = 0
         for _ in range(3):
             self.do("add")
@@ -369,6 +370,22 @@ class Archive:
         if prune:
             assert not [video for video in missing if Path(video.path).is_relative_to(self.videos)]
 
+    def overwrite_renamed(self) -> None:
+        """Rename a video, perhaps record that, and then extract everything with other settings."""
+        before = set(self.files)
+        self.do("rename")
+        if self.random.random() < 0.5:
+            self.do("rerun")
+        listed = len(open_index(self.outputs).videos)
+        self.settings = {"frame_step": 2}  # one of the two frames
+        assert "failed" not in {outcome.status for outcome in self.extract(self.outputs)}
+        index = open_index(self.outputs)
+        assert len(index.videos) <= listed, "a renamed video is listed twice"
+        assert {len(index.load(video)) for video in index.videos if not video.is_missing} == {1}
+        for path in before - set(self.files):
+            if len(self.contents_by_path[path.lower()]) == 1:
+                assert len(load_features(self.outputs, video=self.videos / path)) == 1, "the old path is stale"
+
     def compare_with_fresh_folder(self) -> None:
         fresh = self.base / f"fresh{self._count()}"
         self.extract(fresh)
@@ -385,7 +402,9 @@ class Archive:
         return {"output_path": outputs, "on_extraction": self.format, "recursive": True, "overwrite": True}
 
     def extract(self, outputs: Path, prune: bool = False) -> list[Any]:
-        return list(extract(self.videos, "colour", device="cpu", prune=prune, **self._get_settings(outputs)))
+        return list(
+            extract(self.videos, "colour", device="cpu", prune=prune, **self.settings, **self._get_settings(outputs))
+        )
 
     def _list_saved_contents(self) -> list[int]:
         return [to_content(one.embeddings[0]) for one in iter_features(self.outputs)] if self.outputs.exists() else []
@@ -456,6 +475,7 @@ def check_sequence(
                 damage_a_catalog_file(random.Random(len(archive.history)))
         archive.do("prune" if seed % 3 else "rerun")
         archive.compare_with_fresh_folder()
+        archive.do("overwrite_renamed")
     except Exception as error:
         raise AssertionError(f"seed {seed}, {archive.format}: {' '.join(archive.history)}") from error
     return Counter(name for name in archive.history if name in RUNS)

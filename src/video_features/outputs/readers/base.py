@@ -64,6 +64,11 @@ class SavedOutput(ABC):
         return PurePath(str(self.files[0])).suffix
 
     @property
+    def is_in_dataset(self) -> bool:
+        """Whether the output is in a sharded dataset, and not in files of its own."""
+        return False
+
+    @property
     def contents(self) -> set[str]:
         """The suffix of each format that the output is saved in, plus PREDICTIONS and PREVIEW if they were saved."""
         return {self.suffix, PREDICTIONS} if self.has_predictions else {self.suffix}

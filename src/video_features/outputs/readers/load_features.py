@@ -182,7 +182,7 @@ def _list_fitting_outputs(videos: Sequence[SavedVideo], name: str | None, featur
     found = []
     for video in videos:
         current = [output for output in video.all_outputs if output.matches(feature)]
-        former = [output for output in video.former_outputs if output.matches(feature)]
+        former = [output for output in video.former_copies if output.matches(feature)]
         named = [output for output in (*current, *former) if output.name == name]
         found += drop_copies(named or current)
     return found

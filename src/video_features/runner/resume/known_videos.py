@@ -214,6 +214,10 @@ class KnownVideos:
         if updated_name is not None and self._index is not None:  # a later listing will already show the move
             self._moved.update(source for _, source in self.list_holders(updated_name))
 
+    def has_moved_videos(self) -> bool:
+        """Return whether this run or an earlier one has found a video at a new path."""
+        return bool(self._moved) or any(output.entry.former_paths for output in self.list_outputs().listing.outputs)
+
     def list_names(self, task: Task, model_label: str) -> list[str]:
         """Return the names under which a model has outputs for the same SHA-256 and time range."""
         key = _get_task_key(task)

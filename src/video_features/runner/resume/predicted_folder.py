@@ -11,16 +11,16 @@ from ...extraction import Extractor
 from ...extraction.extractor import has_local_weights
 from ...inputs.tasks import Task
 from ...outputs.base import NullSink
-from ...outputs.file_names import ExtraFiles
+from ...outputs.file_names import ExtraFiles, get_model_folder
 from ...outputs.formats import DatasetFormat, Format, find_format
 from ...outputs.provenance import OutputMetadata, SourceMetadata, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
 from ...results import Features
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name
+from ...storage import open_storage
 from ...storage.paths.locations import Location
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
@@ -94,7 +94,9 @@ class PredictedFolder:
                 former_paths = tuple(saved.known_paths)
         old_paths = [path for path in former_paths if path != source.path]
         source = replace(source, sample_digest=task.fingerprint.sample_digest, former_paths=old_paths or None)
-        outputs.append(_PredictedOutput(task.name, OutputMetadata(provenance, source, {}), format.suffix, contents))
+        assert self._run.output_path is not None
+        metadata = OutputMetadata(provenance, source, {})
+        outputs.append(_PredictedOutput(task.name, metadata, self._run.output_path, format, contents))
 
     def remove(self, outputs: Iterable[SavedOutput]) -> None:
         for output in outputs:
@@ -109,7 +111,7 @@ def _is_replaced_by(output: SavedOutput, format: Format | DatasetFormat) -> bool
     """
     if isinstance(format, DatasetFormat):
         return output.suffix == format.suffix
-    return not isinstance(output, DatasetOutput)
+    return not output.is_in_dataset
 
 
 def _list_contents(format: Format | DatasetFormat, extras: ExtraFiles) -> set[str]:
@@ -125,7 +127,8 @@ def _list_contents(format: Format | DatasetFormat, extras: ExtraFiles) -> set[st
 class _PredictedOutput(SavedOutput):
     _name: str
     _metadata: OutputMetadata
-    _suffix: str
+    _root: Location
+    _format: Format | DatasetFormat
     _contents: set[str]
 
     @property
@@ -138,7 +141,8 @@ class _PredictedOutput(SavedOutput):
 
     @property
     def files(self) -> list[Location]:
-        return [f"{self._name}{self._suffix}"]
+        folder = get_model_folder(self._metadata.provenance)
+        return [open_storage(self._root).location(f"{folder}/{self._name}{self._format.suffix}")]
 
     @property
     def version(self) -> str:
@@ -147,6 +151,10 @@ class _PredictedOutput(SavedOutput):
     @property
     def stored_metadata(self) -> OutputMetadata:
         return self._metadata
+
+    @property
+    def is_in_dataset(self) -> bool:
+        return isinstance(self._format, DatasetFormat)
 
     @property
     def contents(self) -> set[str]:

@@ -39,6 +39,21 @@ MIN_VIDEOS_ON_A_DISK = 20
 PathParts = tuple[str, ...]
 
 
+def is_file_gone(source: SavedSource) -> bool:
+    """Return whether a file is missing or replaced. Each call checks the file system again."""
+    if not source.metadata.is_local:
+        return False
+    member = split_member_path(source.path)
+    # Never prune a member of an archive that still exists: the archive may be only partly copied.
+    if member is not None and os.path.lexists(member.archive):
+        return False
+    state = get_file_state(source.path, source.metadata)
+    if state is FileState.PRESENT:
+        # On a case-insensitive file system, the old path still opens a file whose name has only changed case.
+        return source.is_former and StoredSpellings().get(source.path) != source.path
+    return state is not FileState.UNKNOWN
+
+
 class PruneScope:
     """Limits pruning to videos that were in the run's input folders, or in a former location of these folders."""
 
@@ -52,18 +67,8 @@ class PruneScope:
 
     def is_gone(self, source: SavedSource) -> bool:
         """Return whether a file is missing from a place that the run scans. Each call checks the file system again."""
-        if not source.metadata.is_local:
-            return False
-        member = split_member_path(source.path)
-        # Never prune a member of an archive that still exists: the archive may be only partly copied.
-        if member is not None and os.path.lexists(member.archive):
-            return False
-        state = get_file_state(source.path, source.metadata)
-        # On a case-insensitive file system, the old path still opens a file whose name has only changed case.
-        is_respelled = source.is_former and StoredSpellings().get(source.path) != source.path
-        if state is FileState.UNKNOWN or (state is FileState.PRESENT and not is_respelled):
-            return False
-        return self._would_be_scanned(source, is_member=member is not None)
+        is_member = split_member_path(source.path) is not None
+        return is_file_gone(source) and self._would_be_scanned(source, is_member=is_member)
 
     def _would_be_scanned(self, source: SavedSource, *, is_member: bool) -> bool:
         """Return whether the run's scan covers the place where a missing file was, and its disk is mounted."""

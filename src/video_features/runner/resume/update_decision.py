@@ -18,6 +18,7 @@ If a video's output name belongs to another video, the video takes its next cand
 becomes COPY if an output under another name has the video's SHA-256 and the run's settings. If a user's model may be
 random, only the video's own output from before a rename is copied. With a segment table, no output is ever
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
+With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -53,7 +54,7 @@ from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.saved_videos import FileState, SavedSource, can_replace
+from ...outputs.readers.videos.saved_videos import FileState, SavedSource, can_replace, describe_settings, outdates
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings import RunSettings
@@ -79,6 +80,7 @@ SKIPPED_WITHOUT_METADATA = Message(
 )
 NO_OUTPUTS = "no outputs yet"
 NO_EXTRAS = ExtraFiles()
+SAME_CONTENT = (SourceMatch.SAME, SourceMatch.TOUCHED, SourceMatch.MOVED)
 
 
 class Verb(Enum):
@@ -99,6 +101,7 @@ class Action:
         match: How the video compares with the source of the stored output. None if nothing is stored.
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the action refers to arrays without metadata.
+        known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
     """
 
     verb: Verb
@@ -109,6 +112,7 @@ class Action:
     original_name: str = ""
     damage: str | None = None
     lacks_metadata: bool = False
+    known_paths: tuple[str, ...] = ()
 
     @classmethod
     def conflict(cls, error: Exception, **details: Any) -> Action:
@@ -193,7 +197,8 @@ class UpdateDecider:
         return self.sink.root is not None and any(extractor.vf_is_deterministic for extractor in self.extractors)
 
     def decide(self, task: Task) -> Decision:
-        return self._reuse_other_outputs(self.avoid_taken_name(self.look_up(task)))
+        decision = self.avoid_taken_name(self.look_up(task))
+        return _keep_former_paths(self._reuse_other_outputs(decision))
 
     def look_up(self, task: Task) -> Decision:
         """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
@@ -232,7 +237,7 @@ class UpdateDecider:
         return decision
 
     def _reuse_other_outputs(self, decision: Decision) -> Decision:
-        """The last step of `decide`: replace EXTRACT with COPY if the same content has outputs under another name."""
+        """The third step of `decide`: replace EXTRACT with COPY if the same content has outputs under another name."""
         if self.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
             return decision
         # `known` indexes the videos of the output folder. `origin` is this video's old file, if it was moved.
@@ -328,6 +333,20 @@ class UpdateDecider:
         remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
 
 
+def _keep_former_paths(decision: Decision) -> Decision:
+    """Pass a video's former paths on to the outputs that replace its stored ones.
+
+    Without them, the outputs under a former name would look like those of another video.
+    """
+    task = decision.task
+    recorded = [path for action in decision.actions.values() for path in action.known_paths]
+    if not recorded:
+        return decision
+    paths = dict.fromkeys([*recorded, *task.former_paths])
+    paths.pop(task.fingerprint.identity.address, None)
+    return replace(decision, task=replace(task, former_paths=tuple(paths)))
+
+
 def _update_if_unlinked(action: Action, provenance: Provenance) -> Action:
     """Turn a SKIP into an UPDATE if the output's metadata does not yet name the equivalent code version."""
     if not provenance.counts_as or action.verb is not Verb.SKIP or action.output is None or action.lacks_metadata:
@@ -406,7 +425,10 @@ class _WantedOutput:
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
-                return self._decide_on_stored(stored)
+                action = self._decide_on_stored(stored)
+                if action.verb is Verb.EXTRACT and action.match in SAME_CONTENT:
+                    return replace(action, known_paths=tuple(stored.metadata.source.known_paths))
+                return action
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
@@ -564,6 +586,24 @@ class Removal:
         features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
         verb = "has moved" if self.source.is_former else "is gone"
         return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
+
+
+def decide_outdated_removals(index: OutputIndex, provenances: Iterable[Provenance]) -> list[Removal]:
+    """Return what `overwrite` replaces besides a video's own outputs: those under its former names.
+
+    An output is removed only if the video now has an output with other settings, which are among `provenances`.
+    """
+    run_settings = set(map(describe_settings, provenances))
+    moved = [position for position, output in enumerate(index.listing.outputs) if output.entry.former_paths]
+    removals = []
+    for video in index.listing.list_videos(moved):
+        current = [output for source in video.sources if not source.is_former for output in source.outputs]
+        written = [output for output in current if describe_settings(output.metadata.provenance) in run_settings]
+        for source in video.sources:
+            outdated = [output for output in source.outputs if any(outdates(new, output) for new in written)]
+            if source.is_former and outdated:
+                removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
+    return removals
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:

@@ -48,6 +48,10 @@ class DatasetOutput(CatalogedOutput):
         return self.dataset.format.suffix
 
     @property
+    def is_in_dataset(self) -> bool:
+        return True
+
+    @property
     def local_folder(self) -> str | None:
         return self.dataset.local_folder
 

@@ -30,6 +30,7 @@ from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
+from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
@@ -82,6 +83,15 @@ class SavedVideo:
             return set()
         former = {output.name for source in self.sources if source.is_former for output in source.outputs}
         return former - {output.name for source in self.sources if not source.is_former for output in source.outputs}
+
+    @property
+    def former_copies(self) -> list[SavedOutput]:
+        """The `former_outputs` that have the same settings as a current output."""
+        return [
+            former
+            for former in self.former_outputs
+            if any(_get_output_kind(former) == _get_output_kind(output) for output in self.all_outputs)
+        ]
 
     @property
     def former_paths(self) -> list[str]:
@@ -466,15 +476,14 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
     in `positions` (its place in the folder's listing). If the video was extracted again after the move, the superseded
     output goes to `video.former_outputs`.
     """
-    # Outputs are of the same kind if their feature, settings, weights and file format are equal.
-    recomputed_kinds = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
+    newer_outputs = list(video.all_outputs) if source.is_former else []
     for original in source.outputs:
         output = original
         if source.metadata.path != video.path and source.metadata.is_local:
             former_paths = [path for path in original.metadata.source.known_paths if path != video.path]
             output = original.with_paths(video.path, former_paths)
             positions[output] = positions[original]
-        if recomputed_kinds and _get_file_kind(output) in recomputed_kinds:
+        if any(_get_file_kind(newer) == _get_file_kind(output) or outdates(newer, output) for newer in newer_outputs):
             video.former_outputs.append(output)
         else:
             video.all_outputs.append(output)
@@ -501,6 +510,19 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
     if one.source.columns != two.source.columns or one.provenance.is_approximation_of(two.provenance):
         return False
     return _get_output_kind(output) == _get_output_kind(other) and output.contents >= other.contents
+
+
+def outdates(newer: SavedOutput, older: SavedOutput) -> bool:
+    """Return whether `newer` has other settings, and would have replaced `older` if the video had kept its name."""
+    return _get_output_kind(newer) != _get_output_kind(older) and _get_destination(newer) == _get_destination(older)
+
+
+def _get_destination(output: SavedOutput) -> Hashable:
+    """Return a key for the place in which a video has only one output: a model's folder, or a dataset in it."""
+    model_folder = get_model_folder(output.metadata.provenance)
+    path = "/" + "/".join(split_path(str(output.files[0])))
+    root, _, _ = path.rpartition(f"/{model_folder}/")
+    return root, model_folder, output.suffix if output.is_in_dataset else None
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
