@@ -40,6 +40,52 @@ def test_invalid_texts_and_features_are_rejected(installed_families: None) -> No
             embed_text("colour", texts)
 
 
+class LengthEncoder:
+    def __call__(self, texts: Sequence[str]) -> npt.NDArray[np.float32]:
+        return np.array([[len(text), 0] for text in texts], np.float32)
+
+    def tokens(self, texts: Sequence[str]) -> list[npt.NDArray[np.float32]]:
+        return [self(text.split()) for text in texts]
+
+
+@pytest.fixture
+def embed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> Callable[[str], str]:
+    """Run the command in an empty folder, and return its output and warnings."""
+    colour.change_stream(monkeypatch, load_text_encoder=lambda path: LengthEncoder())
+    monkeypatch.chdir(tmp_path)
+    return lambda arguments: CliRunner().invoke(cli, f"embed-text colour {arguments}").output + caplog.text
+
+
+@pytest.mark.parametrize(
+    ("table", "lengths"),
+    [
+        ('{"qid": "s30-d52_0", "query": "rain"}\n{"qid": "007", "query": "a dog"}', {"qids30-d52_0": 4, "qid007": 5}),
+        ('{"qid": "007", "query": "rain"}\n{"qid": 8.0, "query": "a dog"}', {"qid7": 4, "qid8": 5}),
+        ('[{"qid": "12_3", "query": "rain"},\n {"qid": "1_23", "query": "a dog"}]', {"qid12_3": 4, "qid1_23": 5}),
+        ("Validation\nQID;Query\nNA;sun, rain\n", {"qidNA": 9}),
+    ],
+)
+def test_query_files_are_named_by_their_ids(table: str, lengths: dict[str, int], embed: Callable[[str], str]) -> None:
+    Path("queries").write_text(table)
+    embed("--queries queries")
+    assert {file.stem: np.load(file)["pooler_output"][0] for file in Path("texts").glob("*.npz")} == lengths
+
+
+@pytest.mark.parametrize(
+    ("qid", "arguments", "message"),
+    [
+        ("a/b", "--queries q.csv", "line 2: the qid is part of a file name"),
+        ("07", "--queries q.csv", "07 is saved as qid7.npz"),
+        ("1", "--queries q.csv --normalize", "--normalize does not apply"),
+        ("1", "q.csv", "its name is embedded"),
+        ("1", "rain -o texts.npz", "written in the .npy format"),
+    ],
+)
+def test_surprises_are_reported(qid: str, arguments: str, message: str, embed: Callable[[str], str]) -> None:
+    Path("q.csv").write_text(f"qid,query\n{qid},rain\n")
+    assert message in embed(arguments)
+
+
 @pytest.mark.slow
 def test_queries_become_the_files_that_qvhighlights_reads(tmp_path: Path) -> None:
     queries = {7: "A dog jumps over a fence.", 12: "rain"}
@@ -58,6 +104,6 @@ def test_queries_become_the_files_that_qvhighlights_reads(tmp_path: Path) -> Non
         assert tokens.shape == ({7: 9, 12: 3}[number], 64)  # begin, words and stop, end
         assert np.abs(pooled - embedding).max() < 1e-5 * np.abs(embedding).max()
         assert np.abs(tokens[-1] @ projection - embedding).max() < 1e-4 * np.abs(embedding).max()
-    (tmp_path / "val.jsonl").write_text("a dog")
+    (tmp_path / "val.jsonl").write_text('{"text": "a dog"}')
     wrong = CliRunner().invoke(cli, given)
     assert 'line 1: expected {"qid": 1, "query": "a text"}' in wrong.output

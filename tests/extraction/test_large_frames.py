@@ -64,6 +64,14 @@ def test_frame_above_the_limit_fails_with_its_size(tmp_path: Path, change: Calla
         assert outcome.status == "done"
 
 
+def test_extreme_sizes_fail_with_their_limit(tmp_path: Path, installed_families: None) -> None:
+    PIL.Image.new("RGB", (16_000, 2)).save(tmp_path / "thin.png")
+    (tmp_path / "huge.pgm").write_bytes(b"P5 30000 30000 255 " + bytes(100))
+    thin, huge = extract([tmp_path / "thin.png", tmp_path / "huge.pgm"], "colour")
+    assert "aspect ratio limit of 1000:1" in thin.reason
+    assert "the limit is 264 megapixels" in huge.reason
+
+
 @pytest.mark.parametrize(("limit", "least", "most"), [("2MB", 1, 1), ("5.8MB", 2, 3), (None, 4, COUNT)])
 def test_buffered_frames_stay_within_the_limit(
     change: Callable[..., None], frames: Any, monkeypatch: pytest.MonkeyPatch, limit: str | None, least: int, most: int

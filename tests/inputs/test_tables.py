@@ -161,6 +161,27 @@ def test_invalid_table_is_rejected_with_its_line(text: str, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
+    ("head", "repeated", "count", "limit"),
+    [
+        ("", "a", 1_000_001, "1,000,000"),
+        ("path,label\n", "a", 1_000_001, "1,000,000"),
+        ("", "a.mp4 ", 3000, "16,384"),
+        ("path", ",x", 20_000, "16,384"),
+    ],
+)
+def test_oversized_list_is_refused_briefly(head: str, repeated: str, count: int, limit: str, tmp_path: Path) -> None:
+    (tmp_path / "list").write_text(head + repeated * count)
+    with pytest.raises(SettingsError, match=f"the limit is {limit}") as error:
+        read_list(tmp_path / "list")
+    assert len(str(error.value)) < 500
+
+
+def test_json_on_one_line_has_no_length_limit(tmp_path: Path) -> None:
+    (tmp_path / "list").write_text('["a.mp4",' + " " * 1_000_000 + '"b.mp4"]')
+    assert read_list(tmp_path / "list") == [Video("a.mp4"), Video("b.mp4")]
+
+
+@pytest.mark.parametrize(
     ("text", "warning"),
     [
         ("path,label,split,caption\na.mp4,3,train,a dog\n", ""),

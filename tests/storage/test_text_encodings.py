@@ -61,7 +61,7 @@ READERS = {
     "embed-text --queries": Reader(
         "queries.jsonl",
         "".join(json.dumps({"qid": qid, "query": text}, ensure_ascii=False) + "\n" for qid, text in QUERIES.items()),
-        lambda path: dict(_read_queries(str(path))),
+        lambda path: {int(qid): text for qid, text in _read_queries(str(path)).items()},
         QUERIES,
     ),
 }

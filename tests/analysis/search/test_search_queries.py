@@ -203,6 +203,8 @@ def test_long_query_is_reported_in_every_search(caplog: pytest.LogCaptureFixture
     [
         ("q.txt", "\ufeffa dog\r\n\r\nrain, applause\r\n", ["a dog", "rain, applause"]),
         ("q.jsonl", '{"qid": 1, "query": "rain"}\n{"image": "cyan.png"}\n{"like": "a@1"}', ["rain", "cyan.png", "a@1"]),
+        ("q.csv", 'note;query\n# 1;rain, applause\n2;"a" dog\n', ["rain, applause", "a dog"]),
+        ("q.tsv", "query\n#rain, applause\n", ["#rain, applause"]),
         ("q.csv", 'Query,like\n"rain, applause",\n,b@0-2\n,\n', ["rain, applause", "b@0-2"]),
     ],
 )
@@ -296,9 +298,9 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"like": "a@1-2-3"}, "expected a time or a range"),
         ({"said": "rain"}, "has no transcripts; first run `video-features extract speech"),
         ({"queries": "bad.jsonl"}, "bad.jsonl, line 2: expected one of"),
-        ({"queries": "array.json"}, "found an array"),
-        ({"queries": "headless.csv"}, "line 1: expected a header"),
-        ({"queries": "comma.csv"}, "line 2: more cells than columns"),
+        ({"queries": "array.json"}, "item 1: expected an object"),
+        ({"queries": "headless.csv"}, "expected JSON, or a header"),
+        ({"queries": "comma.csv"}, "line 2: 2 cells, but 1 columns"),
         ({"text": "good.csv"}, "pass it as --queries"),
         ({"queries": "good.csv", "output": "./good.csv"}, "is an input, and is never overwritten"),
         ({"image": "cyan.png", "contact_sheet": "cyan.png"}, "is an input, and is never overwritten"),

@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
@@ -18,13 +19,15 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 from click.testing import CliRunner
+from markdown_it import MarkdownIt
 
 from support.mocks.dataset_hub import Hub, serve_fake_hub
 from support.mocks.servers import Clock
 from support.outputs.packed_datasets import extracted, videos
 from support.platforms import IS_WINDOWS
-from video_features import OutputError, SettingsError, extract, push
+from video_features import OutputError, SettingsError, extract, open_index, push
 from video_features.cli.main import cli
+from video_features.outputs.export.dataset_card import FeatureGroup, render_dataset_card
 from video_features.outputs.export.hub_upload import HubDataset
 from video_features.runner.convert import convert
 
@@ -56,6 +59,15 @@ def test_card_describes_the_features_and_how_to_load_them(outputs: Path) -> None
     assert "| colour |  | 3 | 6 | colour 5 |" in text
     assert re.search(r"weights of colour: SHA-256 `[0-9a-f]{64}`", text)
     assert 'load_dataset("me/my-videos", "colour")' in text
+
+
+def test_card_shows_prompts_as_typed(outputs: Path) -> None:
+    prompts = ["a <person> walks", "a *fast* café", "`x` &amp; [y](z)"]
+    provenance = open_index(outputs).outputs[0].metadata.provenance
+    group = FeatureGroup(replace(provenance, settings={"pred_texts": prompts, "prompt": "_say_ it"}))
+    tokens = MarkdownIt().parse(render_dataset_card("owner/name", [group], outputs))
+    spans = [child.content for token in tokens for child in token.children or () if child.type == "code_inline"]
+    assert spans[:4] == [*prompts, "_say_ it"]
 
 
 def write_model_outputs(folder: Path, model: str, rows: tuple[int, ...] = (5,), name: str = "v") -> Path:

@@ -114,7 +114,7 @@ def _read_below_header(
 ) -> Iterator[TableRow]:
     """Return the CSV rows below the first line that has one of the lowercase `columns`."""
     lines = limit_line_length(lines)
-    skipped = []
+    skipped: list[str] = []
     for _, line in islice(lines, MAX_PREAMBLE_LINES):
         header = _split_header(line.strip(" \r\n").lower(), separators)
         # Below other lines, a lone word such as "image" may be one of the texts.

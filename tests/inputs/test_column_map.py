@@ -1,0 +1,139 @@
+"""`column_map`: naming a table's columns, in every format and every command."""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import dataclass
+from fractions import Fraction
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from plugins import colour
+from support.media.media_files import gray_frames, write_video
+from video_features import SettingsError, cut, extract, load, load_features, read_list, read_segment_table, table
+from video_features.cli.main import cli
+from video_features.settings import FrameSettings, setting
+
+THUMOS = "video-name,t-init,t-end,f-init,f-end,frame-rate\na.mp4,1.5,2.5,15,25,10\n"
+MAP = "path=loc,start_seconds=p,end_seconds=q"
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def read(text: str, column_map: Any = None, **options: Any) -> list[tuple[str, float | None, float | None]]:
+    Path("table").write_text(text)
+    videos = read_list("table", column_map=column_map, **options)
+    return [(video.path, video.start_seconds, video.end_seconds) for video in videos]
+
+
+def run(line: str) -> None:
+    result = CliRunner().invoke(cli, line)
+    assert result.exit_code == 0, result.output
+
+
+@pytest.mark.parametrize(
+    ("text", "column_map"),
+    [
+        (THUMOS, {"start_seconds": "t-init", "end_seconds": "t-end"}),
+        (THUMOS, "start_frame=f-init, end_frame=f-end"),
+        ('{"file": "a.mp4", "start": 15, "end": 25, "p": 1.5, "q": 2.5}', "start_seconds=p,end_seconds=q"),
+        ("path,start_seconds,end_seconds\na.mp4,1500,1000\n", "start_ms=start_seconds,duration_ms=end_seconds"),
+        ("path,p,end_seconds\na.mp4,1.5,2.5\n", "start_seconds=p"),
+        ("path,loc,folder,start,end\nb.mp4,a.mp4,x,1.5,2.5\n", "path=loc"),
+        ("path,p,q,hz\na.mp4,3,5,2\n", "start_frame=p,end_frame=q,fps=hz"),
+        ("path,when\na.mp4,1.5-2.5\n", "start_seconds=when,end_seconds=when"),
+        ("path,time,time\na.mp4,1.5,2.5\n", "start_seconds=time,end_seconds=time_2"),
+        ("loc;p, s;q, s\na.mp4;1,5;2,5\n", "path=loc,start_seconds=p, s,end_seconds=q, s"),
+        ("A title\n\nloc\tp\tq\na.mp4\t1.5\t2.5\n", MAP),
+        ("# loc p q\na.mp4 1.5 2.5\n", MAP),
+        ('{"version": 1, "data": [{"loc": "a.mp4", "p": 1.5, "q": 2.5}]}', MAP),
+        ('{"loc": {"0": "a.mp4"}, "p": {"0": 1.5}, "q": {"0": 2.5}}', MAP),
+    ],
+)
+def test_mapped_columns_are_read(text: str, column_map: Any, caplog: pytest.LogCaptureFixture) -> None:
+    assert read(text, column_map) == [("a.mp4", 1.5, 2.5)]
+    assert not caplog.text
+
+
+def test_no_other_time_is_guessed(caplog: pytest.LogCaptureFixture) -> None:
+    assert read(THUMOS, "start_seconds=t-init") == [("a.mp4", 1.5, None)]
+    assert read("path,start,q\na.mp4,1,2\n", "end_seconds=q") == [("a.mp4", None, 2)]
+    assert "names no end" in caplog.text and "names no start" in caplog.text
+
+
+def test_json_objects_may_omit_a_mapped_key() -> None:
+    text = '{"loc": "a.mp4", "p": 1}\n{"loc": "b.mp4", "p": 2, "q": 3}'
+    assert read(text, MAP) == [("a.mp4", 1, None), ("b.mp4", 2, 3)]
+
+
+def test_mapped_id_and_label_replace_columns_of_these_names() -> None:
+    Path("table").write_text("path,id,key,label,text\na.mp4,1,first,3,tea\n")
+    (row,) = read_segment_table("table", column_map="id=key,label=text")
+    assert row.columns == {"id": "first", "label": "tea", "text": "tea"}
+
+
+@pytest.mark.parametrize(
+    ("text", "column_map", "message"),
+    [
+        (THUMOS, None, "columns are 'video-name', 't-init', .* column_map=.start_seconds=COLUMN,end_seconds=COLUMN"),
+        (THUMOS, "start_seconds=t0,end_seconds=t-end", "no column 't0'; .*'t-init'.*=COLUMN,end_seconds=t-end"),
+        ("loc,p,q\na.mp4,1,2\n", None, "columns are 'loc', 'p', 'q'; .*path=COLUMN"),
+        ("videoLoc,videoID\na.mp4,0\n", None, "columns are 'videoLoc', 'videoID'; .*path=COLUMN"),
+        ("Frame\tPhase\n0\tOpening\n", None, "one row per frame, convert it"),
+        ("a.mp4\n", "path=loc", "no column 'loc', and it was read as a list"),
+        (THUMOS, "start=t-init", "unknown key 'start'; the keys are .*start_seconds"),
+        (THUMOS, {"t-init": "start_seconds"}, "the key comes first: start_seconds=t-init"),
+        (THUMOS, "end_seconds=t-end,end_frame=f-end", "both define the end"),
+        (THUMOS, "path", "needs a column for each key"),
+    ],
+)
+def test_mistakes_are_explained(text: str, column_map: Any, message: str) -> None:
+    with pytest.raises(SettingsError, match=message):
+        read(text, column_map)
+
+
+@pytest.mark.parametrize("header", ["path|start|end", "path|start_frame|end_frame"])
+def test_precut_accepts_minus_one(header: str) -> None:
+    assert read(f"{header}\na.mp4|-1|-1\n", precut=True) == [("a.mp4", None, None)]
+
+
+@pytest.fixture
+def annotated(installed_families: None) -> None:
+    write_video(Path("a.mp4"), gray_frames(10), fps=Fraction(10))
+    Path("t.csv").write_text("loc,p,q\na.mp4,0.2,0.4\n")
+
+
+def test_commands_take_the_map(annotated: None) -> None:
+    Path("list.txt").write_text("a.mp4\n")
+    run(f"extract colour --no-isolate --from-list t.csv --column-map {MAP} -o rows")
+    run(f"extract colour --no-isolate --from-list list.txt --segments t.csv --column-map {MAP} -o segments")
+    (config,) = Path("segments").rglob("*.yaml")
+    run(f"extract --config {config.as_posix()} a.mp4 --no-isolate -o repeated")
+    for folder in ("rows", "segments", "repeated"):
+        assert load_features(folder).start_seconds == pytest.approx([0.2, 0.3])
+    assert [row.end_seconds for row in table("rows", segments="t.csv", column_map=MAP)] == [0.4]
+    assert len(cut("t.csv", "clips", column_map=MAP)) == 1
+
+
+def test_loaded_extractor_keeps_the_map(annotated: None) -> None:
+    extractor = pickle.loads(pickle.dumps(load("colour", segments="t.csv", column_map=MAP)))
+    (outcome,) = extract("a.mp4", extractor)
+    assert outcome.features is not None and outcome.features.start_seconds == pytest.approx([0.2, 0.3])
+    with pytest.raises(SettingsError, match="column_map needs a table"):
+        extract("a.mp4", "colour", column_map=MAP)
+
+
+def test_plugin_keeps_its_own_setting_of_this_name(annotated: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    @dataclass(frozen=True, kw_only=True)
+    class Settings(FrameSettings):
+        column_map: str = setting("wide", "The plug-in's own.")
+
+    monkeypatch.setattr(colour, "Settings", Settings)
+    run("extract colour a.mp4 --no-isolate --column-map narrow -o out")
+    assert load_features("out").record["settings"]["column_map"] == "narrow"
