@@ -101,7 +101,8 @@ DESCRIPTION_COLUMN = re.compile(
 PACKED_COLUMN_WORDS = _words("action actions activities annotations events labels segments")
 
 PACKED_RANGE = re.compile(r"(\S.*?)\s+(-?\d+(?:\.\d+)?)\s+(-?\d+(?:\.\d+)?)")  # label, start, end: c092 0.0 1.5
-SEVERAL_NUMBERS = re.compile(r"(?i)(array\()?(?!\[\[)([^a-z]*\d[^a-z]+\d[^a-z]*|\[.*\d.*)")  # 1 2 3, but not [[1, 2]]
+# 1 2 3, but not [[1, 2]]. The lookahead rules out letters first, so that a long cell causes no backtracking.
+SEVERAL_NUMBERS = re.compile(r"(?i)(array\()?(?!\[\[)((?=[^a-z]*\Z)\D*\d[^a-z]+\d[^a-z]*|\[[^\d\n]*\d.*)")
 # The web page of a video, which cannot be opened as a file.
 VIDEO_PAGE_URL = re.compile(
     r"(?i)https?://(www\.|m\.|music\.)?(youtube(-nocookie)?\.com|youtu\.be|(vimeo|dailymotion|bilibili|tiktok)\.com)/"
@@ -447,7 +448,9 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
         if not has_time and _holds_ranges(name, cells):
             ranges.append(name)
         elif _clearly_holds_times(name, cells):
-            raise ColumnError(f"{name!r} may be where a segment starts or ends, or something else (if so, remove it)")
+            raise ColumnError(
+                f"{short_repr(name)} may be where a segment starts or ends, or something else (if so, remove it)"
+            )
         elif _all_parse_as_times(cells):
             unknown.append(name)
     if len(ranges) > 1:
