@@ -111,14 +111,14 @@ def annotated(installed_families: None) -> None:
 
 def test_commands_take_the_map(annotated: None) -> None:
     Path("list.txt").write_text("a.mp4\n")
-    run(f"extract colour --no-isolate --from-list t.csv --column-map {MAP} -o rows")
-    run(f"extract colour --no-isolate --from-list list.txt --segments t.csv --column-map {MAP} -o segments")
+    run(f"extract colour --from-list t.csv --column-map {MAP} -o rows")
+    run(f"extract colour --from-list list.txt --segments t.csv --column-map {MAP} -o segments")
     (config,) = Path("segments").rglob("*.yaml")
-    run(f"extract --config {config.as_posix()} a.mp4 --no-isolate -o repeated")
+    run(f"extract --config {config.as_posix()} a.mp4 -o repeated")
     for folder in ("rows", "segments", "repeated"):
         assert load_features(folder).start_seconds == pytest.approx([0.2, 0.3])
     assert [row.end_seconds for row in table("rows", segments="t.csv", column_map=MAP)] == [0.4]
-    assert len(cut("t.csv", "clips", column_map=MAP)) == 1
+    assert len(cut("t.csv", output="clips", column_map=MAP)) == 1
 
 
 def test_loaded_extractor_keeps_the_map(annotated: None) -> None:
@@ -135,5 +135,5 @@ def test_plugin_keeps_its_own_setting_of_this_name(annotated: None, monkeypatch:
         column_map: str = setting("wide", "The plug-in's own.")
 
     monkeypatch.setattr(colour, "Settings", Settings)
-    run("extract colour a.mp4 --no-isolate --column-map narrow -o out")
+    run("extract colour a.mp4 --column-map narrow -o out")
     assert load_features("out").record["settings"]["column_map"] == "narrow"
