@@ -23,10 +23,23 @@ FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
     "bf16": {"precision": "bf16"},
     "tf32": {"tf32": True},
 }
+WHISPER_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 # {feature: models whose published weights stay accurate in fp16, and far from overflowing}. benchmarks/fast.py measures
 # both. The result does not carry over to other weights of the same architecture.
 FP16_MODELS = {
     "clip": ("ViT-B/32",),
+    "hf_audio": WHISPER_MODELS,
+    "hf_image": (
+        "facebook/dinov2-small",
+        "google/siglip-base-patch16-224",
+        "google/siglip2-base-patch16-224",
+        "google/vit-base-patch16-224",
+        "microsoft/resnet-50",
+    ),
+    "hf_video": ("microsoft/xclip-base-patch32",),
+    "i3d": ("i3d_tfhub",),
+    "resnet": ("resnet50",),
+    "timm": ("resnet18.a1_in1k", "resnet50.a1_in1k", "resnet50.tv_in1k", "tf_efficientnet_lite0"),
 }
 
 
