@@ -14,7 +14,7 @@ from ..errors import MediaError
 from ..extraction.sampling.frame_sampler import FrameSampler
 from ..extraction.sampling.visual_sampler import FrameSource
 from ..media import Frame, FrameTrack, MediaSource
-from ..media.containers.container import FFMPEG_ERRORS
+from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
 from ..media.encoding.remuxing import get_pixel_aspect
 from ..media.encoding.video_encoder import FrameFormatter, VideoEncoder, open_output

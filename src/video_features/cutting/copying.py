@@ -17,7 +17,8 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.containers.container import FFMPEG_ERRORS, ffmpeg_error_text, iter_packets
+from ..media.containers.container import iter_packets
+from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
 from ..media.parsers.h264 import NalParser
 from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable

@@ -22,7 +22,7 @@ from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_
 from ..inputs.scanning.archive_scan import sort_by_archive
 from ..inputs.tasks import Task
 from ..media import Identity, identify
-from ..media.containers.container import ffmpeg_error_text
+from ..media.containers.ffmpeg_calls import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.timeline.timestamps import DEFAULT_FPS
 from ..media.video_spec import Video

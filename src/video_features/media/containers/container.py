@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import logging
 import re
 from collections.abc import Iterator, Mapping
@@ -12,7 +11,6 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 import av
-import av.error
 import av.logging
 
 from ..._utils.logs import log_and_ignore
@@ -25,6 +23,7 @@ from ..parsers.container_elements import iter_boxes
 from ..source import SourceWarnings
 from ..timeline.live_clocks import LiveFaults
 from ..timeline.segments import MAX_SECONDS
+from .ffmpeg_calls import FFMPEG_ERRORS, NO_EXTERNAL_ACCESS, ffmpeg_error_text
 
 if TYPE_CHECKING:
     from av.container import InputContainer
@@ -38,15 +37,12 @@ AvInput = str | IO[bytes]
 
 MP4, MATROSKA = "mov,mp4,m4a,3gp,3g2,mj2", "matroska,webm"  # FFmpeg's demuxer names
 HEIF_BRANDS = ("avif", "avis", "heic", "heim", "heis", "heix", "hevc", "hevm", "hevs", "hevx", "mif1", "msf1")
-FFMPEG_ERRORS = (av.error.FFmpegError, OSError)
 MICROSECOND = Fraction(1, av.time_base)  # the container-level time base
 HEADER_BYTES = 1 << 16
 ENCRYPTED_MP4_ENTRY = re.compile(rb"stsd.{12}(encv|enca)", re.DOTALL)  # the first sample description of an MP4 file
 BOXES_BEFORE_MOOV = {b"ftyp", b"free", b"skip", b"wide", b"uuid", b"mdat"}
 # A muxer that writes to a pipe cannot return to the header, and leaves one of these values as the frame count.
 PLACEHOLDER_LENGTHS = {1 << 30, (1 << 31) - 1, (1 << 32) - 1}
-# For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
-NO_EXTERNAL_ACCESS = {"container_options": {"protocol_whitelist": "data"}}
 
 
 class Container:
@@ -247,20 +243,6 @@ def iter_packets(container: InputContainer, *streams: Any, ends: dict[Any, int] 
                 end = packet.pts + (packet.duration or 0)
                 ends[packet.stream] = max(ends.get(packet.stream, end), end)
             yield packet
-
-
-def decoding_error(location: str, decoded_until: Fraction | None, error: Exception) -> MediaError:
-    return MediaError(
-        f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)})",
-        hints=["is the file damaged or truncated?"],
-    )
-
-
-def ffmpeg_error_text(error: Exception) -> str:
-    # Some decoders return codes that have no text, or EPERM, whose text ("Operation not permitted") is misleading.
-    if isinstance(error, av.error.UndefinedError) or getattr(error, "errno", None) == errno.EPERM:
-        return "FFmpeg rejected the data"
-    return getattr(error, "strerror", None) or str(error)
 
 
 def _avoid_logging_deadlock() -> None:

@@ -19,7 +19,8 @@ from ...errors import MediaError
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, Track, TrackMetadata
-from .container import FFMPEG_ERRORS, MP4, Container, decoding_error, ffmpeg_error_text, iter_packets
+from .container import MP4, Container, iter_packets
+from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
 if TYPE_CHECKING:
     from av.packet import Packet

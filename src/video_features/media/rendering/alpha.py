@@ -13,7 +13,8 @@ from av.video.frame import VideoFrame
 
 from ...errors import MediaError
 from ...messages import Hint
-from ..containers.container import FFMPEG_ERRORS, HEADER_BYTES, Container, decoding_error, iter_packets
+from ..containers.container import HEADER_BYTES, Container, iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
 
 LIBVPX_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 HEIF_ALPHA = re.compile(rb"urn:mpeg:(mpegB:cicp:systems:auxiliary:alpha|hevc:2015:auxid:1)")

@@ -12,7 +12,7 @@ from av.video.frame import VideoFrame
 
 from ...errors import MediaError
 from ...messages import Hint, Message, Setting
-from ..containers.container import FFMPEG_ERRORS, ffmpeg_error_text
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..source import ReadOptions
 from .container_crop import Margins
 

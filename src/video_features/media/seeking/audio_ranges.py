@@ -29,7 +29,8 @@ from ...errors import MediaError
 from ..audio.audio_track import FORMATS_WITHOUT_TIMESTAMPS, AudioFileTrack
 from ..audio.downmix import Downmixer
 from ..audio.resampling import StreamResampler
-from ..containers.container import FFMPEG_ERRORS, iter_packets
+from ..containers.container import iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..source import AudioChunk
 from ..timeline.segments import Segment

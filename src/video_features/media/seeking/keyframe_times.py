@@ -11,7 +11,8 @@ from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...messages import Message
-from ..containers.container import FFMPEG_ERRORS, iter_packets
+from ..containers.container import iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..source import FrameTrack
 from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack

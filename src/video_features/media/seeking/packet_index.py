@@ -20,7 +20,8 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..containers.container import FFMPEG_ERRORS, MP4, iter_packets
+from ..containers.container import MP4, iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..parsers.h264 import NalParser
 from ..source import Frame

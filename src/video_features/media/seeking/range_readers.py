@@ -19,7 +19,7 @@ from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import is_custom
 from ..audio.format_converter import AudioFormatConverter
-from ..containers.container import FFMPEG_ERRORS
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..encoding.audio_encoder import to_audio_frame
 from ..open_source import open_source

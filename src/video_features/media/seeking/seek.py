@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..containers.container import FFMPEG_ERRORS, MATROSKA, MP4, iter_packets
+from ..containers.container import MATROSKA, MP4, iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import FileTrack, decode_track
 from ..parsers.h264 import NalParser
 from ..source import Frame

@@ -23,7 +23,8 @@ from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...messages import Message
-from ..containers.container import FFMPEG_ERRORS, iter_packets
+from ..containers.container import iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..source import Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds

@@ -13,7 +13,8 @@ import numpy as np
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
-from ..containers.container import NO_EXTERNAL_ACCESS, Container
+from ..containers.container import Container
+from ..containers.ffmpeg_calls import NO_EXTERNAL_ACCESS
 from ..containers.media_file import MediaFile
 from ..formats.stills import Stills
 from ..identification.identity import Identity

@@ -76,7 +76,7 @@ def _probe_format(head: bytes) -> str | None:
     """Return FFmpeg's name for the format of these bytes, or None if FFmpeg cannot open them."""
     import av
 
-    from ..containers.container import FFMPEG_ERRORS, NO_EXTERNAL_ACCESS  # imports the FFmpeg libraries
+    from ..containers.ffmpeg_calls import FFMPEG_ERRORS, NO_EXTERNAL_ACCESS  # imports the FFmpeg libraries
 
     options: Any = NO_EXTERNAL_ACCESS
     try:

@@ -16,7 +16,8 @@ from ..._utils.capture_lock import gpu_work
 from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ...messages import Message
-from ..containers.container import FFMPEG_ERRORS, Container, ffmpeg_error_text, iter_packets
+from ..containers.container import Container, iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu_planes
 
 if TYPE_CHECKING:

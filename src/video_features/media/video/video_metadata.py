@@ -15,7 +15,8 @@ from av.format import Flags
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
 from ...messages import Hint
-from ..containers.container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
+from ..containers.container import MP4, Container, iter_packets
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
 from ..containers.file_track import FileTrack
 from ..file_kinds import IMAGE_SUFFIXES
 from ..parsers.h264 import FieldCoding

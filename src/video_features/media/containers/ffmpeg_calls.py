@@ -1,0 +1,28 @@
+"""What all calls into FFmpeg share: the errors to expect, their messages, and the limit on what FFmpeg may open."""
+
+from __future__ import annotations
+
+import errno
+from fractions import Fraction
+
+import av.error
+
+from ...errors import MediaError
+
+FFMPEG_ERRORS = (av.error.FFmpegError, OSError)
+# For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
+NO_EXTERNAL_ACCESS = {"container_options": {"protocol_whitelist": "data"}}
+
+
+def decoding_error(location: str, decoded_until: Fraction | None, error: Exception) -> MediaError:
+    return MediaError(
+        f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)})",
+        hints=["is the file damaged or truncated?"],
+    )
+
+
+def ffmpeg_error_text(error: Exception) -> str:
+    # Some decoders return codes that have no text, or EPERM, whose text ("Operation not permitted") is misleading.
+    if isinstance(error, av.error.UndefinedError) or getattr(error, "errno", None) == errno.EPERM:
+        return "FFmpeg rejected the data"
+    return getattr(error, "strerror", None) or str(error)
