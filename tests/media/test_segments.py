@@ -210,14 +210,12 @@ WRITE: dict[str, Callable[[Path], Path]] = {
     "h264.ts": written,
     "mpeg4.avi": functools.partial(written, codec="mpeg4", b_frames=2),
 }
-# Decoded from the beginning: these files have no index, no keyframe in the middle, or implausible timestamps.
+# Decoded from the beginning: these files have no keyframe in the middle, or implausible timestamps.
 FROM_THE_BEGINNING = {
     "one_keyframe.mp4",
     "refreshed.mp4",
     "wrong_times.mp4",
     "wrong_times_open.mp4",
-    "h264.ts",
-    "mpeg4.avi",
 }
 LOSES_FRAMES = {"edit_list.mp4": 7, "wrong_times.mp4": 2, "wrong_times_open.mp4": 2}
 

@@ -292,6 +292,16 @@ class KeyframePredicate:
 
 
 @dataclass(frozen=True)
+class FramesFrom:
+    """A `FramePredicate` that selects all frames from a time on. It allows a seek, but no skipping after that."""
+
+    seconds: Fraction
+
+    def __call__(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        return end_seconds > self.seconds
+
+
+@dataclass(frozen=True)
 class TrackMetadata:
     """The properties of a track that are saved with its features."""
 

@@ -266,7 +266,7 @@ class VideoReader:
         starts = self.frame_seconds
         start = min(float(self._segment.start), starts[0])
         end = self.end_seconds
-        tolerances = _estimate_rounding_errors(times, self._locator.seconds)
+        tolerances = _estimate_rounding_errors(times, self._locator)
         for time, tolerance in zip(times, tolerances, strict=True):
             if not start - tolerance <= time < end:
                 raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
@@ -380,15 +380,14 @@ class VideoReader:
         self._iteration = None
 
 
-def _estimate_rounding_errors(
-    times: npt.NDArray[np.float64], frame_starts: npt.NDArray[np.float64]
-) -> npt.NDArray[np.float64]:
+def _estimate_rounding_errors(times: npt.NDArray[np.float64], locator: FrameLocator) -> npt.NDArray[np.float64]:
     """Return by how many seconds each time may precede the start of the frame that it was computed from."""
     errors = np.full(len(times), FLOAT_ERROR_SECONDS)
     # Detect float32 times by their values, because the caller may have converted them to Python floats.
     is_float32 = np.isfinite(times) & (times.astype(np.float32) == times)
     errors[is_float32] += np.finfo(np.float32).eps * np.abs(times[is_float32])
-    durations = np.diff(frame_starts)
-    if len(durations) and np.ptp(durations) > FLOAT_ERROR_SECONDS:  # evenly spaced timestamps were not rounded
+    durations = np.diff(locator.seconds)
+    is_uneven = len(durations) > 0 and np.ptp(durations) > FLOAT_ERROR_SECONDS
+    if is_uneven or locator.skips_uneven_frames:  # evenly spaced timestamps were not rounded
         errors += CONTAINER_ROUNDING_SECONDS
     return errors

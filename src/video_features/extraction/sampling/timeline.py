@@ -11,7 +11,7 @@ The steps depend only on the source and the time range, so they are the same for
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from fractions import Fraction
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -19,8 +19,11 @@ from weakref import WeakKeyDictionary
 import numpy as np
 import numpy.typing as npt
 
-from ...media import AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
+from ...errors import MediaError
+from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
+from ...media.audio.audio_track import AudioFileTrack
 from ...media.containers.file_track import decode_track
+from ...media.containers.scan_cache import cached_scan, is_cacheable
 from ...media.seeking.packet_index import predict_frame_times
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
@@ -59,7 +62,7 @@ class FrameTimeline:
         self._rounding = rounding
         self.end = self._round_end(times.end)
         self.times = FrameTimes(times.starts, self.end)
-        self._edges = np.fromiter(map(self.times.start_of, range(self.count + 1)), np.float64)
+        self._edges = np.append(times.edges[:-1], float(self.end))
         self._tolerance = float(rounding) + EPSILON
 
     def _round_end(self, end: Fraction) -> Fraction:
@@ -170,14 +173,28 @@ def get_first_frame_seconds(track: FrameTrack) -> Fraction:
 def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, Fraction]:
     """Return the audio's start and end. The first call decodes the track, as a header may only estimate the end."""
     if track not in _audio_extents:
-        start = None
-        end = Fraction(0)
-        for chunk in iter_samples(source, track):
-            if start is None:
-                start = chunk.seconds
-            end = chunk.end_seconds
-        _audio_extents[track] = start or Fraction(0), trim_codec_padding(track, end)
+        if isinstance(track, AudioFileTrack) and is_cacheable(track):
+            _audio_extents[track] = _scan_audio_extent(track)
+        else:
+            _audio_extents[track] = _measure_audio_extent(track, iter_samples(source, track))
     return _audio_extents[track]
+
+
+@cached_scan(max_tracks=1024)
+def _scan_audio_extent(track: AudioFileTrack) -> tuple[Fraction, Fraction]:
+    return _measure_audio_extent(track, decode_track(track))
+
+
+def _measure_audio_extent(track: AudioTrack, chunks: Iterable[AudioChunk | MediaError]) -> tuple[Fraction, Fraction]:
+    start = None
+    end = Fraction(0)
+    for chunk in chunks:
+        if isinstance(chunk, MediaError):
+            raise chunk
+        if start is None:
+            start = chunk.seconds
+        end = chunk.end_seconds
+    return start or Fraction(0), trim_codec_padding(track, end)
 
 
 def trim_codec_padding(track: AudioTrack, decoded_end: Fraction) -> Fraction:

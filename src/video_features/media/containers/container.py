@@ -133,11 +133,11 @@ class Container:
         return to_binary_file(self._file)
 
     @contextmanager
-    def reopen(self, hwaccel: Any = None) -> Iterator[Container]:
+    def reopen(self, hwaccel: Any = None, warnings: SourceWarnings | None = None) -> Iterator[Container]:
         """Open the container a second time. A file object, as for a URL, is shared, and its position is restored."""
         borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
         with borrowed as file:
-            reopened = Container(file, self.identity, self.warnings, hwaccel, source_fps=self.source_fps)
+            reopened = Container(file, self.identity, warnings or self.warnings, hwaccel, source_fps=self.source_fps)
             try:
                 yield reopened
             finally:

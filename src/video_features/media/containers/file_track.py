@@ -18,7 +18,7 @@ from ..._utils.process import leak_after_fork
 from ...errors import MediaError
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
-from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, Track, TrackMetadata
+from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
 from .container import MP4, Container, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
@@ -70,6 +70,7 @@ class FileTrack(Generic[S]):
         self.stream = stream
         self.options = options
         self.decoded_until: Fraction | None = None  # seconds; None before the first sample
+        self.has_read_all_packets = False  # if True, only the buffered samples and the final checks remain
         self._start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
@@ -151,9 +152,12 @@ class FileTrack(Generic[S]):
         return IndexSummary(len(visible), round(ticks), is_edited=hides_middle or hides_start)
 
     @contextmanager
-    def reopen(self) -> Iterator[Self]:
-        """Open the same stream at the beginning of the file, independently of this track."""
-        with self.container.reopen() as reopened:
+    def reopen(self, warnings: SourceWarnings | None = None) -> Iterator[Self]:
+        """Open the same stream at the beginning of the file, independently of this track.
+
+        The new track reports to `warnings`, by default the source's.
+        """
+        with self.container.reopen(warnings=warnings) as reopened:
             yield type(self)(reopened, reopened.handle.streams[self.stream.index], self.options)
 
     def decode(self, packet: Packet[Any]) -> Iterator[S]:
@@ -360,6 +364,7 @@ def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Excepti
 
     If the track is incomplete, the last item is a MediaError, which is yielded instead of raised.
     """
+    track.has_read_all_packets = True
     held = () if read_error is None else track.flush_after_error(read_error)
     try:
         for sample in chain(held, track.finish(file_end)):

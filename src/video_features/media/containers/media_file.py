@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
+from fractions import Fraction
 from typing import Any
 
 from ...errors import MediaError
@@ -13,8 +14,18 @@ from ..checks.damage import DamagedFrameHandler
 from ..identification.identity import Identity
 from ..seeking.packet_index import read_frame_times
 from ..seeking.seek import FramesOrError, decode_from
+from ..seeking.seek_points import decode_from_seek_point
 from ..seeking.sparse_decoding import decode_sparsely
-from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, FramePredicate, ReadOptions, SourceWarnings, Track
+from ..source import (
+    DEFAULT_READ_OPTIONS,
+    AudioChunk,
+    Frame,
+    FramePredicate,
+    FramesFrom,
+    ReadOptions,
+    SourceWarnings,
+    Track,
+)
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
 from ..video.video_track import DeinterlacedTrack, VideoFileTrack
@@ -168,7 +179,7 @@ class MediaFile:
         """
         if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
             return
-        for reader in self._list_seeking_readers(track, wants):
+        for reader in self._list_seeking_readers(track, tracks, wants):
             with closing(reader):
                 frame = next(reader, None)
                 if frame is None:  # a reader yields nothing if it cannot reproduce a full decode exactly
@@ -181,17 +192,32 @@ class MediaFile:
                 yield from _while_requested(track, tracks, reader)
                 return
 
-    def _list_seeking_readers(self, track: VideoFileTrack, wants: FramePredicate | None) -> list[FramesOrError]:
+    def _list_seeking_readers(
+        self, track: VideoFileTrack, tracks: Collection[Track], wants: FramePredicate | None
+    ) -> list[FramesOrError]:
         """Return the frame generators to try, fastest first.
 
-        `decode_sparsely` skips frames that `wants` rejects. `decode_from` only skips to the start of the segment.
+        `decode_sparsely` skips frames that `wants` rejects. The other readers only skip to the first needed frame.
         """
+        start = Fraction(0) if self.segment is None else self.segment.start
+        first_needed = start
         readers = []
-        if wants is not None and track.options.damaged == "keep":  # "drop" and "fail" must see every frame
+        if isinstance(wants, FramesFrom):
+            first_needed = max(start, wants.seconds)
+        elif wants is not None and track.options.damaged == "keep":  # "drop" and "fail" must see every frame
             readers.append(decode_sparsely(track, self.segment, wants))
-        if self.segment is not None and self.segment.start:
-            readers.append(decode_from(track, self.segment.start))
+        if start:
+            readers.append(decode_from(track, start))
+        if first_needed:
+            readers.append(decode_from_seek_point(track, first_needed, lambda: self._claim_container(tracks)))
         return readers
+
+    def _claim_container(self, tracks: Collection[Track]) -> bool:
+        """Reserve the container for a pass that seeks. Returns False if it has been read, or another track needs it."""
+        if self._has_been_read or len(tracks) > 1:
+            return False
+        self._has_been_read = True
+        return True
 
 
 def _while_requested(track: Track, tracks: Collection[Track], samples: Iterator[Any]) -> TrackSamples:

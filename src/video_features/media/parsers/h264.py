@@ -29,6 +29,7 @@ SLICE_NAL_TYPES = (1, 2, 5)  # the H.264 units that have a slice header
 # The NAL unit types that hold slices, and the types that hold parameter sets.
 H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
 HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
+H264_IDR_TYPE, HEVC_IDR_TYPE = 5, 20  # for HEVC, the IDR frames without leading frames
 CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
 SLICE_HEADER_BYTES = 32  # enough to reach the field flags
 FIELD_PROBE_PACKETS = 100
@@ -82,6 +83,10 @@ class NalParser:
             if unit_type in parameter_types:
                 units.append(unit)
         return tuple(units)
+
+    def starts_closed_gop(self, packet: Packet[Any]) -> bool:
+        """Return whether a packet holds an IDR frame, which is displayed before the frames of all later packets."""
+        return bool(self.find_first(bytes(packet), HEVC_IDR_TYPE if self.is_hevc else H264_IDR_TYPE))
 
     def is_base_layer(self, packet: Packet[Any]) -> bool:
         """Return whether an HEVC packet belongs to the lowest temporal layer, judging by its first unit."""

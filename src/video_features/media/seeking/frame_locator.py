@@ -23,12 +23,14 @@ from typing import Any
 import numpy as np
 
 from ...errors import MediaError, pluralize
-from ..source import Frame, FramePredicate, FrameTrack, ReadOptions, Track
+from ..source import Frame, FramePredicate, FramesFrom, FrameTrack, ReadOptions, Track
 from ..sources.source_handle import SourceHandle
 from ..timeline.frame_ranges import FrameRange
 from ..timeline.segments import Segment, format_seconds
+from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
 from .packet_index import ReadableFrames, collect_frame_times, get_exact_frame_times
+from .seek_points import decode_from_seek_point, has_uneven_packets_before
 
 log = logging.getLogger(__name__)
 
@@ -45,9 +47,10 @@ class FrameLocator:
     """Counts the frames in a segment and decodes them by index. Raises MediaError if they cannot be counted.
 
     Attributes:
-        times: The times of the file's frames, at least up to the end of the segment.
+        times: The times of the file's frames. Frames before and after the segment may be missing.
         seconds: The start of each frame in `times`, as a float64 array.
         indices: The indices in `times` of the frames that lie in the segment.
+        skips_uneven_frames: Whether frames that are missing at the start of `times` differ in duration.
     """
 
     def __init__(self, handle: SourceHandle, options: ReadOptions, segment: Segment) -> None:
@@ -55,6 +58,7 @@ class FrameLocator:
         self._options = options
         self._segment = segment
         self._is_sequential = False
+        self.skips_uneven_frames = False
         self._count_frames()
         if self._has_packet_times and self._has_lost_frames():
             self._is_sequential = True
@@ -83,7 +87,7 @@ class FrameLocator:
     def decode(
         self, wanted: Sequence[int], on_sample: Callable[[Track, Any], object] | None = None
     ) -> Generator[Frame, None, None]:
-        """Yield the frames with these ascending indices in the file. Frames are matched by their presentation times.
+        """Yield the frames with these ascending indices in `times`. Frames are matched by their presentation times.
 
         Raises:
             FrameMismatchError: A frame is missing, or was not counted.
@@ -91,7 +95,11 @@ class FrameLocator:
         """
         wants_all = len(wanted) == len(self.times.starts)
         # The predicate lets the decoder skip unwanted frames. None decodes all frames.
-        predicate = self._create_predicate(wanted) if self._has_packet_times and not wants_all else None
+        predicate: FramePredicate | None = None
+        if self._has_packet_times and not wants_all:
+            predicate = self._create_predicate(wanted)
+        elif wanted and self._options.damaged == "keep":  # "drop" and "fail" must see every frame of the segment
+            predicate = FramesFrom(self.times.starts[wanted[0]])
         with closing(self._iter_samples(predicate, on_sample)) as samples:
             numbered = self._number_frames(samples)
             covered = range(0)  # the indices that the current frame stands for
@@ -120,8 +128,11 @@ class FrameLocator:
         if error is not None and not self._segment.ends_by(times.end):
             raise copy.copy(error)  # a traceback on a cached error would keep the track alive
         self.times = times
-        self.seconds = np.asarray(times.starts, np.float64)
-        self.indices = FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
+        self.seconds = times.edges[:-1]
+        self.indices = self._find_indices(times)
+
+    def _find_indices(self, times: FrameTimes) -> range:
+        return FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
 
     def _read_frame_times(self) -> ReadableFrames:
         source, track = self._handle.get(), self._track
@@ -130,6 +141,13 @@ class FrameLocator:
         if self._is_sequential:  # use the same pass as `decode`, because its handling of damage can change the count
             with closing(self._iter_samples()) as samples:
                 return collect_frame_times(samples, self._segment.end)
+        if source.segment == self._segment:
+            with closing(decode_from_seek_point(track, self._segment.start)) as samples:
+                readable = collect_frame_times(samples, self._segment.end)
+            # Without any frame in the segment, count from the start, so that the error can name the video's extent.
+            if self._find_indices(readable.times):
+                self.skips_uneven_frames = has_uneven_packets_before(track, self._segment.start)
+                return readable
         # Use the end of the source's segment, which contains this segment, so that all locators share a cached result.
         return get_exact_frame_times(track, None if source.segment is None else source.segment.end)
 

@@ -23,9 +23,10 @@ from ...errors import MediaError
 from ..containers.container import MP4, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
+from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
-from ..timeline.timestamps import LONG_HOLD_SECONDS, MAX_GAP_SECONDS, FrameTimes, VideoExtent
+from ..timeline.timestamps import MAX_GAP_SECONDS, FrameTimes
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
 
@@ -42,7 +43,7 @@ MAX_PLACEHOLDER_BYTES = 8  # an MPEG-4 packet this small has no frame of its own
 
 # Caches the result of `get_packet_index` for each track, for as long as the track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
-# Caches the results of `_decode_frame_times`, by track and by the argument `until`.
+# Caches the results of `decode_frame_times`, by track and by the argument `until`.
 _decoded_times: WeakKeyDictionary[VideoFileTrack, dict[Fraction | None, ReadableFrames]] = WeakKeyDictionary()
 
 
@@ -76,6 +77,7 @@ class PacketIndex:
     smallest_packet_bytes: int = sys.maxsize
     # Whether decoding can safely start at any keyframe, and skip the groups of pictures (GOPs) before it.
     can_skip_gops: bool = False
+    are_pts_in_decoding_order: bool = False  # although the codec may reorder frames
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
         ticks = self.dts if track.decoding_times.uses_dts else self.pts
@@ -83,14 +85,6 @@ class PacketIndex:
             self, ticks, track.container.start_ticks(track.stream), Fraction(track.stream.time_base)
         )
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
-
-    def measure_extent(self, track: VideoFileTrack) -> VideoExtent:
-        """Return the frame count and time span. Gaps are searched for only if some frame lasts unusually long."""
-        times = self.frame_times(track)
-        longest_ticks = np.diff(np.asarray(self.pts)[self.display_order]).max(initial=0)
-        if int(longest_ticks) * track.stream.time_base > LONG_HOLD_SECONDS:
-            return times.extent(track.fps)
-        return VideoExtent(len(times.starts), times.starts[0], times.starts[-1], times.end, gap_seconds=Fraction(0))
 
     @cached_property
     def _displayed_keyframes(self) -> set[int]:
@@ -147,7 +141,7 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
     packets = _get_index_of_frames(track)
     if packets is not None:
         return packets.frame_times(track)
-    times, error = _decode_frame_times(track)
+    times, error = decode_frame_times(track)
     if error is not None:
         raise error
     return times
@@ -173,7 +167,7 @@ def get_exact_frame_times(
             return ReadableFrames(packets.frame_times(track))
     cached = _decoded_times.setdefault(track, {})
     if until not in cached:
-        times, error = _decode_frame_times(track, until)
+        times, error = decode_frame_times(track, until)
         cached[until] = ReadableFrames(times, copy.copy(error))  # without the traceback, which refers to the track
     return cached[until]
 
@@ -186,8 +180,8 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
     if track.container.format not in SCANNABLE_FORMATS or track.codec in HIDDEN_FRAME_CODECS:
         return None
     packets = None
-    with log_and_ignore(FFMPEG_ERRORS, log, "Decoding to find the frame times"), track.reopen() as reopened:
-        packets = build_packet_index(reopened, trusts_order=True)
+    with log_and_ignore(FFMPEG_ERRORS, log, "Decoding to find the frame times"):
+        packets = _scan_packets(track)
     # The packets must form well-ordered GOPs, from a first keyframe to the declared end.
     if packets is None or not packets.can_skip_gops or not _has_intact_ends(track, packets):
         return None
@@ -203,7 +197,7 @@ def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
     Derived PTS increase in decoding order. So do real PTS, if the codec allows B-frames but the video has none. Real
     PTS are recognized because they are later than the DTS by exactly the decoder's reordering delay.
     """
-    if not are_pts_in_decoding_order(track.stream, list(packets.pts)):
+    if not packets.are_pts_in_decoding_order:
         return False
     delay = track.stream.codec_context.reorder_depth  # in frames
     # A delay of one frame proves nothing, because FFmpeg uses the same delay for derived PTS. MPEG-1 and MPEG-2 are
@@ -228,12 +222,20 @@ def _has_intact_ends(track: VideoFileTrack, packets: PacketIndex) -> bool:
     return starts_with_keyframe and packets.file_end + MAX_LOST_SECONDS >= (track.end_seconds or 0)
 
 
-def _decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) -> ReadableFrames:
-    with track.reopen() as reopened:
-        readable = collect_frame_times(decode_track(reopened), until)
+def decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) -> ReadableFrames:
+    """Find the frame times by decoding. Without `until`, this also checks the header, and corrects `track.fps`."""
     if until is None:
-        track.fps = reopened.fps  # corrected during decoding
-    return readable
+        readable, track.fps = _decode_all_frame_times(track)
+        return ReadableFrames(readable.times, copy.copy(readable.error))  # raising the cached error would change it
+    with track.reopen() as reopened:
+        return collect_frame_times(decode_track(reopened), until)
+
+
+@cached_scan(max_tracks=4)  # an hour of video takes about 12 MB
+def _decode_all_frame_times(track: VideoFileTrack) -> tuple[ReadableFrames, Fraction]:
+    """Return the times of all frames, and the corrected frame rate."""
+    times, error = collect_frame_times(decode_track(track), None)
+    return ReadableFrames(times, copy.copy(error)), track.fps
 
 
 def collect_frame_times(samples: Iterable[Frame | MediaError], until: Fraction | None) -> ReadableFrames:
@@ -254,12 +256,19 @@ def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
     """Index a track in a separate pass, only once. Returns None if its timestamps are unreliable."""
     if track not in _indexes:
         _indexes[track] = None  # a failure is not retried
-        with log_and_ignore(FFMPEG_ERRORS, log, "Decoding without a packet index"), track.reopen() as reopened:
-            _indexes[track] = build_packet_index(reopened)
+        with log_and_ignore(FFMPEG_ERRORS, log, "Decoding without a packet index"):
+            packets = _scan_packets(track)
+            if packets is not None and not packets.are_pts_in_decoding_order:
+                _indexes[track] = packets
         packets = _indexes[track]
         if packets is not None:
-            track.check_header(packets.measure_extent(track), packets=len(packets.pts))
+            track.check_header(packets.frame_times(track).extent(track.fps), packets=len(packets.pts))
     return _indexes[track]
+
+
+@cached_scan(max_tracks=16)  # an hour of video takes about 3 MB
+def _scan_packets(track: VideoFileTrack) -> PacketIndex | None:
+    return build_packet_index(track, trusts_order=True)
 
 
 def was_indexed(track: VideoFileTrack) -> bool:
@@ -289,7 +298,8 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     packets = builder.finish(ends)
     if packets is None:
         return None
-    if not trusts_order and are_pts_in_decoding_order(stream, list(packets.pts)):
+    packets.are_pts_in_decoding_order = are_pts_in_decoding_order(stream, list(packets.pts))
+    if not trusts_order and packets.are_pts_in_decoding_order:
         return None
     return packets if _has_reliable_times(stream, packets) else None
 

@@ -21,6 +21,7 @@ from ...errors import MediaError
 from ..containers.container import MATROSKA, MP4, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import FileTrack, decode_track
+from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
 from ..video.video_track import VideoFileTrack
@@ -44,10 +45,6 @@ CHECKED_PACKETS = 32  # how many packets are checked for plausible timestamps
 FIRST_BACKOFF_SECONDS = Fraction(1, 10)
 BACKOFF_FACTOR = 4
 
-# The latest result of `_find_parameter_set_changes`, with its key (file, stream index). One entry is enough, because
-# the segments of a video are usually read one after another.
-_cached_changes: tuple[object, list[int]] = (None, [])
-
 
 def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
     """Yield frames, starting at or slightly before `seconds`. Yields nothing if the frames might be inexact.
@@ -62,6 +59,7 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
     while target > track.start_seconds:
         with track.reopen() as reopened:
             reopened.decodes_all_packets = False
+            reopened.corrects_times = False
             keyframe = _seek(reopened, target)
             # Seeking to the first keyframe saves nothing.
             if keyframe is not None and keyframe <= track.start_seconds:
@@ -168,19 +166,18 @@ def _needs_earlier_parameter_sets(track: FileTrack[Any], keyframe: Packet[Any]) 
     parser = NalParser.from_stream(track.stream)
     if parser is None or parser.parameter_sets(keyframe) or not track.container.is_local:
         return False
-    return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track, parser))
+    return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track))
 
 
-def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> list[int]:
+@cached_scan(max_tracks=1024)
+def _find_parameter_set_changes(track: FileTrack[Any]) -> list[int]:
     """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
-    global _cached_changes
-    key = track.container.identity, track.stream.index
-    if _cached_changes[0] == key:  # the cache holds a single (key, result) pair
-        return _cached_changes[1]
+    parser = NalParser.from_stream(track.stream)
+    assert parser is not None
     header = track.stream.codec_context.extradata or b""
     changed_pts = []
-    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"), track.reopen() as reopened:
-        handle, stream = reopened.container.handle, reopened.stream
+    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"):
+        handle, stream = track.container.handle, track.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
         # Copy the timestamps before reading packets, which can invalidate the index entries before PyAV 18.1.1.
         keyframes = [entry.timestamp for entry in stream.index_entries if entry.is_keyframe]
@@ -189,5 +186,4 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
             for packet in islice(iter_packets(handle, stream), 1):
                 if packet.pts is not None and any(sets not in header for sets in parser.parameter_sets(packet)):
                     changed_pts.append(packet.pts)
-    _cached_changes = key, changed_pts
     return changed_pts

@@ -18,7 +18,7 @@ from ..containers.ffmpeg_calls import NO_EXTERNAL_ACCESS
 from ..containers.media_file import MediaFile
 from ..formats.stills import Stills
 from ..identification.identity import Identity
-from ..source import DEFAULT_READ_OPTIONS, Frame, FramePredicate, ReadOptions, Track
+from ..source import DEFAULT_READ_OPTIONS, Frame, FramePredicate, ReadOptions, SourceWarnings, Track
 from ..timeline.live_clocks import LiveAudioAligner
 from ..timeline.segments import Segment
 from .memory_frames import FrameIterator
@@ -123,7 +123,7 @@ class _LiveContainer(Container):
         with self.open_binary() as head, Container(head, self.identity).probe() as handle:
             yield handle
 
-    def reopen(self, hwaccel: Any = None) -> NoReturn:
+    def reopen(self, hwaccel: Any = None, warnings: SourceWarnings | None = None) -> NoReturn:
         _refuse_second_pass(self.location)
 
 

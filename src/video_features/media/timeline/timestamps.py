@@ -6,7 +6,11 @@ import sys
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import cached_property
 from itertools import chain, pairwise
+
+import numpy as np
+import numpy.typing as npt
 
 from ...errors import MediaError, pluralize
 
@@ -82,6 +86,16 @@ class FrameTimes:
     end: Fraction  # of the last frame
     keyframes: Container[int] | None = None  # frame indices; if None, every frame counts as a keyframe
 
+    @cached_property
+    def edges(self) -> npt.NDArray[np.float64]:
+        """The start of each frame, followed by the end of the last frame. Do not modify the array."""
+        return np.append(np.asarray(self.starts, np.float64), float(self.end))
+
+    @property
+    def _may_have_gaps(self) -> bool:
+        """Whether any frame lasts long enough for a gap. This is much faster than the search for gaps."""
+        return bool(np.diff(self.edges).max(initial=0) >= float(LONG_HOLD_SECONDS))
+
     def is_keyframe(self, index: int) -> bool:
         return self.keyframes is None or index in self.keyframes
 
@@ -103,14 +117,17 @@ class FrameTimes:
         """Return the frame count, time span and total gap duration. `fps` gives the initial expected frame duration."""
         finder = GapFinder(fps)
         gaps = Fraction(0)
-        for start, following in pairwise(self.starts):
-            gaps += following - finder.frame_end(start, following)
+        if self._may_have_gaps:
+            for start, following in pairwise(self.starts):
+                gaps += following - finder.frame_end(start, following)
         return VideoExtent(len(self.starts), self.starts[0], self.starts[-1], self.end, gaps)
 
     def continuous_ranges(self, gaps: GapFinder) -> list[tuple[Fraction, Fraction]]:
         """Return the (start, end) of each time range without a gap."""
-        ranges = []
         begin = self.starts[0]
+        if begin < self.end and not self._may_have_gaps:
+            return [(begin, self.end)]
+        ranges = []
         for start, following in pairwise(chain(self.starts, [self.end])):
             end = gaps.frame_end(start, following)
             if end < following:

@@ -25,7 +25,7 @@ class _Packet(NamedTuple):
 
 
 class DecodingTimes:
-    """Corrects the timestamps of a stream's frames. It must see every packet and frame from the stream's start.
+    """Corrects the timestamps of a stream's frames. It must see every packet and frame, from a closed GOP on.
 
     Attributes:
         uses_dts: Whether the packets' DTS are the times of the frames.

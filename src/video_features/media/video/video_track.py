@@ -44,6 +44,7 @@ class VideoFileTrack(VideoTrackMetadata):
         super().__init__(container, stream, options)
         self.skips_frames = False  # True if frames that no model needs may be yielded without pixels
         self.decodes_all_packets = True  # False when seeking
+        self.corrects_times = True  # False after a seek in a stream whose PTS are known to be real
         seconds_per_tick = self._time_base or 1 / self.fps
         correct_live_time = LiveVideoClock(self.fps, container.live_faults).correct if container.is_live else None
         self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps, correct_live_time)
@@ -81,7 +82,7 @@ class VideoFileTrack(VideoTrackMetadata):
         """Decode a packet. Record its timestamps and flags, because the decoder may return its frame much later."""
         if packet.size:
             self._packet_count += 1
-            if self.decodes_all_packets:
+            if self.corrects_times:
                 self.decoding_times.add_packet(packet.pts, packet.dts)
             if packet.is_keyframe:
                 self._keyframe_pts.append(packet.pts)

@@ -1,0 +1,92 @@
+"""Remembers what a scan of a file has found, so that each time range of the file need not scan it again."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Hashable
+from dataclasses import replace
+from functools import wraps
+from typing import Any, Generic, TypeVar
+
+from ..._utils.process import on_fork
+from ..source import SourceWarnings
+from .file_track import FileTrack
+
+T = TypeVar("T")
+AnyTrack = TypeVar("AnyTrack", bound=FileTrack[Any])
+
+
+class ScanCache(Generic[T]):
+    """Holds one value for each of the most recently used tracks of local files. A changed file is another file.
+
+    The values outlive their tracks, so they must not refer to a track or a container.
+    """
+
+    def __init__(self, max_tracks: int) -> None:
+        self._max_tracks = max_tracks
+        self._values: dict[Hashable, T] = {}  # the least recently used comes first
+        self._reset_lock()
+        on_fork(in_child=self._reset_lock)
+
+    def get(self, track: FileTrack[Any]) -> T | None:
+        value = self._values.get(get_track_key(track))
+        if value is not None:
+            self.put(track, value)
+        return value
+
+    def put(self, track: FileTrack[Any], value: T) -> None:
+        if not is_cacheable(track):
+            return
+        key = get_track_key(track)
+        with self._lock:
+            self._values.pop(key, None)
+            self._values[key] = value
+            if len(self._values) > self._max_tracks:
+                del self._values[next(iter(self._values))]
+
+    def _reset_lock(self) -> None:
+        self._lock = threading.Lock()
+
+
+def is_cacheable(track: FileTrack[Any]) -> bool:
+    """Return whether a change of the track's content would also change its key.
+
+    This is not so for a URL, or for a playlist, whose content is in other files.
+    """
+    container = track.container
+    is_playlist = container.format in ("concat", "dash", "hls")
+    return container.is_local and container.identity.local_path is not None and not is_playlist
+
+
+def get_track_key(track: FileTrack[Any]) -> Hashable:
+    """Return a value that is equal for tracks that read the same version of a file in the same way."""
+    identity = replace(track.container.identity, resolved=None)  # `resolved` may hold an open archive
+    return identity, identity.inode, identity.changed_ns, track.stream.index, track.options, track.container.source_fps
+
+
+def cached_scan(*, max_tracks: int) -> Callable[[Callable[[AnyTrack], T]], Callable[[AnyTrack], T]]:
+    """Decorate a function that reads a track from its start. The function gets a reopened copy of the caller's track.
+
+    Every caller gets the scan's warnings, also with a cached result. Exceptions are not cached.
+    """
+
+    def decorate(scan: Callable[[AnyTrack], T]) -> Callable[[AnyTrack], T]:
+        cache = ScanCache[tuple[T, tuple[str, ...]]](max_tracks)
+
+        @wraps(scan)
+        def get_result(track: AnyTrack) -> T:
+            cached = cache.get(track)
+            if cached is None:
+                warnings = SourceWarnings(track.container.location)
+                warnings.is_quiet = True
+                with track.reopen(warnings) as reopened:
+                    cached = scan(reopened), warnings.texts()
+                cache.put(track, cached)
+            result, texts = cached
+            for text in texts:
+                track.container.warnings.add(text)
+            return result
+
+        return get_result
+
+    return decorate
