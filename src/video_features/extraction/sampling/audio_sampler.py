@@ -48,6 +48,11 @@ class AudioSampler(Sampler):
         self._buffer = np.empty(0, np.float32)  # the samples that the next window and later windows need
         self.resampler = MonoResampler(window.rate, create_downmixer(track, settings))
 
+    def skip(self, start_seconds: Fraction, count: int) -> None:
+        """Before the first `push`, pass over `count` resampled samples of a track that begins at `start_seconds`."""
+        self._start_seconds = start_seconds
+        self._resampled = count
+
     def push(self, sample: AudioChunk) -> Iterator[AudioExcerpt]:
         if self._start_seconds is None:
             self._start_seconds = sample.seconds

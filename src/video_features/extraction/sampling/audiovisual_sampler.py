@@ -11,7 +11,7 @@ import numpy as np
 from ...errors import MediaError
 from ...media import AudioChunk, AudioTrack, Frame, Track
 from ...media.audio.downmix import MonoSamples, create_downmixer
-from ...media.audio.resampling import MonoResampler
+from ...media.audio.resampling import MonoFormat, MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...settings import VisualSettings
 from .audio_sampler import AudioSampler
@@ -146,8 +146,8 @@ def _interleaving_error() -> MediaError:
 
 def share_resamplers(samplers: Iterable[Sampler]) -> None:
     """Let samplers with the same audio track, rate and downmix share a resampler. Call this before any `push`."""
-    shared: dict[tuple[int, int, object], MonoResampler] = {}
+    shared: dict[tuple[int, MonoFormat], MonoResampler] = {}
     for sampler in samplers:
         if isinstance(sampler, (AudioSampler, AudioPairing)) and sampler.tracks:
-            key = id(sampler.tracks[-1]), sampler.resampler.rate, sampler.resampler.mixer.settings
+            key = id(sampler.tracks[-1]), sampler.resampler.format
             sampler.resampler = shared.setdefault(key, sampler.resampler)

@@ -62,7 +62,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         # For FLAC in Ogg, FFmpeg finds the timestamps only after the first page.
         is_ogg_flac = container.format == "ogg" and stream.codec_context.name == "flac"
         self._has_timestamps = container.format not in FORMATS_WITHOUT_TIMESTAMPS and not is_ogg_flac
-        self._first_byte = 0
+        self.first_byte = 0  # the position of the first audio packet, once decoding has begun
         self._wav_end: Fraction | None = None  # the end in the WAV header; FFmpeg reports the end of the file instead
         if container.format in ("wav", "w64") and not container.is_live:
             with container.open_binary() as file:
@@ -93,7 +93,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
             return False
         if size is None or stream.duration is None:
             return True
-        return self._declared_bytes < (size - self._first_byte) * 1.001  # 0.1 % tolerance for rounding
+        return self._declared_bytes < (size - self.first_byte) * 1.001  # 0.1 % tolerance for rounding
 
     @property
     def _declared_bytes(self) -> float:
@@ -175,7 +175,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     def decode(self, packet: Packet[Any]) -> Iterator[AudioChunk]:
         if self.decoded_until is None and packet.pos is not None:
-            self._first_byte = packet.pos
+            self.first_byte = packet.pos
         if self.container.format == "mp3" and bytes(packet).startswith(MP3_TAGS):
             return
         yield from super().decode(packet)
@@ -191,26 +191,28 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         return super()._decode_packet(packet)
 
     def cancel(self) -> None:
-        self._warn_about_timestamps()
-        self._warn_about_peak()
+        self._warn(self.list_final_warnings())
 
     def finish(self, file_end: Fraction) -> Iterator[AudioChunk]:
-        self._warn_about_timestamps()
+        self._warn(self._aligner.warnings())
         yield from super().finish(file_end)
-        self._warn_about_peak()
+        self._warn(self.list_final_warnings())
 
-    def _warn_about_timestamps(self) -> None:
-        for warning in self._aligner.warnings():
-            self.container.warnings.add(warning)
-
-    def _warn_about_peak(self) -> None:
+    def list_final_warnings(self) -> list[str]:
+        """Return the warnings about timestamps and peaks that sum up the audio so far."""
+        warnings = list(self._aligner.warnings())
         codec = self.stream.codec_context.codec
         tolerated = 0 if codec.lossless else MAX_OVERSHOOT * self._values_seen
         if self._values_over_full_scale > tolerated:
-            self.container.warnings.add(
+            warnings.append(
                 f"the audio peaks at {20 * math.log10(self._peak):.1f} dB above full scale; it is clipped only for "
                 "features with 16-bit input"
             )
+        return warnings
+
+    def _warn(self, warnings: Iterable[str]) -> None:
+        for warning in warnings:
+            self.container.warnings.add(warning)
 
     def _to_samples(self, decoded: AudioFrame) -> Iterator[AudioChunk]:
         """Append a decoded frame at the time of its timestamp, and yield the chunks that become complete."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -12,12 +12,21 @@ from ..source import AudioChunk
 from .downmix import Downmixer, MonoSamples
 
 
+class MonoFormat(NamedTuple):
+    """The settings that determine a track's mono samples. See `Downmixer`."""
+
+    rate: int  # Hz
+    channels: str
+    in_16_bits: bool
+
+
 class MonoResampler:
     """Downmixes a track and resamples it to `rate` Hz. Shared by all samplers with the same track, rate and mix."""
 
     def __init__(self, rate: int, mixer: Downmixer | None = None) -> None:
         self.rate = rate
         self.mixer = mixer or Downmixer()
+        self.format = MonoFormat(rate, *self.mixer.settings)
         self._last: AudioChunk | None = None  # cached, because several samplers push the same chunk
         self._samples = np.empty(0, np.float32)
         self._is_finished = False

@@ -28,7 +28,7 @@ class SourceHandle:
 
     def __init__(self, source: MediaSource, opened_from: Source | None = None) -> None:
         self._identity = replace(source.identity, resolved=None)  # `resolved` may hold an open archive
-        self._origin = _find_origin(source.identity, opened_from)
+        self._origin = find_origin(source.identity, opened_from)
         self._fps = _get_source_fps(source)
         self._segment = source.segment
         self._source: MediaSource | None = source
@@ -88,7 +88,7 @@ def _get_source_fps(source: MediaSource) -> float | None:
     return getattr(source, "fps", None)
 
 
-def _find_origin(identity: Identity, opened_from: Source | None) -> Source | None:
+def find_origin(identity: Identity, opened_from: Source | None) -> Source | None:
     """Return the path, URL or in-memory video from which another process can reopen a source, or None if unknown."""
     if identity.local_path is not None:
         return identity.address  # absolute, because the working directory may change
