@@ -23,6 +23,7 @@ from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
 from ..inputs.tasks import Task
 from ..media import MediaSource
+from ..media.audio.shared_pass import SharedPasses
 from ..media.identification.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment
 from ..messages import Message
@@ -144,6 +145,7 @@ class VideoProcessor:
     Attributes:
         decider: Finds the features that are already done. It also holds the extractors and the sink.
         batches: Holds the last windows of a video until the next video fills their batch.
+        audio_passes: Keeps the decoded audio of recent files for their other time ranges. Close it after the last task.
         num_videos: The number of videos in the run, if known.
     """
 
@@ -152,6 +154,7 @@ class VideoProcessor:
         self.decider = decider
         self.num_videos = num_videos
         self.batches = Batcher(across_videos=run.batch_across_videos)
+        self.audio_passes = SharedPasses()
         self._compute_thread = ComputeThread()
         self._is_loaded = False
 
@@ -264,7 +267,8 @@ class VideoProcessor:
                     forecast.update(current.read_seconds / duration)
             on_progress(video.finished_seconds, duration)
 
-        planner = PassPlanner(source, extractors, partial(self._create_pipeline, video, source), report)
+        create_pipeline = partial(self._create_pipeline, video, source)
+        planner = PassPlanner(source, extractors, create_pipeline, report, self.audio_passes)
         video.passes = planner.passes
         video.get_warnings = source.warnings.texts
         planner.read_first_pass()

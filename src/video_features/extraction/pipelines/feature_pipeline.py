@@ -22,6 +22,7 @@ import numpy as np
 
 from ...errors import MediaError, failure_reason
 from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ...media.audio.shared_pass import SharedPasses
 from ...messages import AnyHint, Hint, Setting
 from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ...outputs.provenance import Provenance
@@ -32,6 +33,7 @@ from ...settings.feature_settings import get_segmentation_settings
 from ..sampling.audiovisual_sampler import share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
+from ..sampling.shared_audio import read_with_shared_audio
 from ..sampling.visual_sampler import build_frame_filter
 from ..segments.segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from ..segments.segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
@@ -527,14 +529,17 @@ def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBu
 
 
 def feed_pipelines(
-    source: MediaSource, pipelines: Sequence[FeaturePipeline], on_progress: PositionCallback = lambda _: None
+    source: MediaSource,
+    pipelines: Sequence[FeaturePipeline],
+    on_progress: PositionCallback = lambda _: None,
+    audio_passes: SharedPasses | None = None,
 ) -> None:
     """Decode a source once and push its samples to every pipeline, for as long as any of them needs more.
 
     `on_progress` gets the position in seconds, several times a second and at the end. If the source cannot be read,
     all pipelines are canceled and MediaError is raised.
     """
-    for _ in iter_feeding(source, pipelines, on_progress):
+    for _ in iter_feeding(source, pipelines, on_progress, audio_passes=audio_passes):
         pass
 
 
@@ -543,23 +548,22 @@ def iter_feeding(
     pipelines: Sequence[FeaturePipeline],
     on_progress: PositionCallback = lambda _: None,
     read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
+    audio_passes: SharedPasses | None = None,
 ) -> Generator[None, None, None]:
     """Decode the source once, push each frame or audio chunk to the pipelines that use it, and end the pipelines.
 
-    Yields after each frame or chunk. `read` can wrap the iterator of decoded samples, to read ahead.
+    Yields after each frame or chunk. `read` can wrap the iterator of decoded samples, to read ahead. With
+    `audio_passes`, a time range shares the decoding of its audio with other ranges of the same file.
     """
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
     consumers = _group_by_track(active)
-    samplers = [pipeline.sampler for pipeline in active]
-    share_resamplers(samplers)
-    interleave = any(sampler.needs_interleaving for sampler in samplers)
+    share_resamplers(pipeline.sampler for pipeline in active)
     needed_tracks = set(consumers)  # the source stops decoding a track that is removed from this set
     position = 0.0
     decoding_seconds = 0.0
     now = last_report = last_release = time.monotonic()
     try:
-        frame_filter = _choose_frame_filter(active)
-        for track, sample in read(source.samples(needed_tracks, frame_filter, in_step=interleave)):
+        for track, sample in read(_read_samples(source, active, needed_tracks, audio_passes)):
             decoding_seconds += time.monotonic() - now
             _push_sample(track, sample, consumers[track])  # also removes finished pipelines from the list
             if not consumers[track]:
@@ -583,6 +587,20 @@ def iter_feeding(
         for pipeline in pipelines:
             pipeline.cancel()
         raise
+
+
+def _read_samples(
+    source: MediaSource, pipelines: Sequence[FeaturePipeline], tracks: set[Track], audio_passes: SharedPasses | None
+) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
+    frame_filter = _choose_frame_filter(pipelines)
+    interleave = any(pipeline.sampler.needs_interleaving for pipeline in pipelines)
+    if audio_passes is None or source.segment is None or interleave:
+        return source.samples(tracks, frame_filter, in_step=interleave)
+    samplers = {}
+    for track, consumers in _group_by_track(pipelines).items():
+        # A segmented pipeline creates a sampler for each segment that it reaches.
+        samplers[track] = [None if pipeline.segmentation else pipeline.sampler for pipeline in consumers]
+    return read_with_shared_audio(source, tracks, frame_filter, samplers, audio_passes)
 
 
 def _group_by_track(pipelines: Sequence[FeaturePipeline]) -> dict[Track, list[FeaturePipeline]]:

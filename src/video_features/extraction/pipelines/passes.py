@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...media import MediaSource
+from ...media.audio.shared_pass import SharedPasses
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..segments.shot_follower import ShotFollower
@@ -72,6 +73,7 @@ class PassPlanner:
         extractors: The extractors to run, including the segmenters whose results are not known yet.
         create_pipeline: Takes an extractor and its shots or sentences. Returns None if the extractor cannot start.
         on_progress: Called with the key of the current pass, and the position in the source in seconds.
+        audio_passes: Lets the source's time range share the decoding of its audio with other ranges of the file.
 
     Attributes:
         passes: The planned passes, by their keys in `group_by_pass`.
@@ -83,10 +85,12 @@ class PassPlanner:
         extractors: Sequence[Extractor],
         create_pipeline: PipelineFactory,
         on_progress: Callable[[str, float], object] = lambda key, seconds: None,
+        audio_passes: SharedPasses | None = None,
     ) -> None:
         self._source = source
         self._create_pipeline = create_pipeline
         self._on_progress = on_progress
+        self._audio_passes = audio_passes
         self._groups = group_by_pass(extractors)
         self.passes = {key: DecodingPass() for key in self._groups}
         self._waiting = dict(self._groups)  # the extractors whose pipelines have not been created yet
@@ -153,7 +157,7 @@ class PassPlanner:
         on_progress = partial(self._on_progress, key)
         sharing = [pipeline for pipeline in pipelines if isinstance(pipeline, FeaturePipeline)]
         if sharing:
-            feed_pipelines(self._source, sharing, on_progress)
+            feed_pipelines(self._source, sharing, on_progress, self._audio_passes)
         for pipeline in pipelines:
             if pipeline not in sharing:
                 pipeline.read(on_progress)

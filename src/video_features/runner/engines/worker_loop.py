@@ -295,6 +295,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     finally:
         for video in in_progress:
             video.cancel()
+        processor.audio_passes.close()
 
 
 def _exit_with_parent(parent: Connection) -> None:
