@@ -29,6 +29,7 @@ class Colors(VideoModel):
     """Computes almost nothing, so that the cost of a run shows."""
 
     name = "mean_colors"
+    read_ahead = True
 
     def read(self, video: Any) -> Any:
         return video.get_frames_at(np.arange(NUM_FRAMES) * (video.num_frames // NUM_FRAMES))

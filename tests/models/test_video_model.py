@@ -280,7 +280,9 @@ def test_reading_is_one_video_ahead():
             return has_read.wait_for(lambda: inputs[-1]() is not frames or len(inputs) == 8, timeout=30)
 
     videos = [np.full((1, 4, 4, 3), number, np.uint8) for number in range(8)]
-    outcomes = extract_all(videos, make_model(compute, read), source_fps=1, output=None)
+    model = make_model(compute, read)
+    model.read_ahead = True
+    outcomes = extract_all(videos, model, source_fps=1, output=None)
     assert [outcome.features["mine"].item() for outcome in outcomes] == [1] * 8
     assert max(alive) <= 3  # the compute thread may be about to drop the oldest
 

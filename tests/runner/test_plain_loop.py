@@ -1,14 +1,11 @@
 """A run saves what the loop `compute(model, read(video))` would save, and one video's fault costs only that video."""
 
-import logging
 import random
 import runpy
 import shutil
-import sys
 import threading
 import weakref
 from pathlib import Path
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -43,6 +40,7 @@ def misbehave(row, method):
 
 class Plain(VideoModel):
     name = "toy"
+    read_ahead = True
 
     def read(self, video):
         row = {name: video.columns[name] for name in ("fault", "method", "type", "folder")}
@@ -67,6 +65,7 @@ class Lazy(Plain):
         yield from video
 
 class Tracking(Plain):
+    read_ahead = False
     seen = []
 
     def prepare(self, video):
@@ -76,6 +75,7 @@ class Tracking(Plain):
         return len(self.seen)
 
 class Buffered(Plain):
+    read_ahead = False
     buffer = []
 
     def prepare(self, video):
@@ -94,8 +94,8 @@ def folder(tmp_path, monkeypatch):
 
 
 def make_model(read, compute=lambda self, model, inputs: inputs, **attributes):
-    namespace = {"name": "toy", "__module__": __name__, "read": read, "compute": compute, **attributes}
-    return type("Toy", (VideoModel,), namespace)
+    namespace = {"name": "toy", "__module__": __name__, "read": read, "compute": compute, "read_ahead": True}
+    return type("Toy", (VideoModel,), namespace | attributes)
 
 
 def make_row(video, name, fault="", method="compute", result_type="float"):
@@ -206,75 +206,20 @@ def test_read_is_repeated_if_the_previous_video_has_filled_the_gpu():
     assert list_values(extract_all("v", model, output=None)) == [3, 6, 9]
 
 
-class Stateful(VideoModel):
-    """Returns whether `compute` runs in another thread than `read`. Subclasses add `in_read` and `in_compute`."""
-
-    name = "toy"
-    size = (2, 2)
-
-    def load_model(self, device):
-        self.tracker = SimpleNamespace(boxes=[])
-        self.boxes_alias = self.tracker.boxes
-        self.buffer = np.zeros(4)
-        self.detector = []
-        self.total = 0
-        return {"detector": self.detector}
-
-    @property
-    def current(self):
-        return self.tracker
-
-    def read(self, video):
-        return threading.get_ident(), self.in_read()
-
-    @torch.inference_mode()
-    def compute(self, model, inputs):
-        self.in_compute()
-        return inputs[0] != threading.get_ident()
-
-
-TRACKS = []
-num_calls = 0
-log = logging.getLogger(__name__)
-helpers = sys.modules[__name__]
-
-
-def reset(model):
-    model.tracker.boxes.clear()
-
-
-def add_to_total(model):
-    model.total += 1
-
-
-def count_call(model):
-    global num_calls
-    num_calls += 1
-
-
 @pytest.mark.parametrize(
-    ("in_read", "in_compute", "overlaps"),
-    [
-        (reset, lambda self: self.buffer, True),
-        (lambda self: (self.size, self.settings.dtype), lambda self: (self.size, self.settings.dtype), True),
-        (lambda self: self.buffer.copy(), reset, True),
-        (lambda self: self.buffer[:2], reset, False),
-        (reset, lambda self: [reset(self) for _ in ()], False),
-        (reset, lambda self: self.current, False),
-        (reset, lambda self: self.boxes_alias, False),
-        (reset, lambda self: getattr(self, "tracker", None), False),
-        (lambda self: self.detector.clear(), reset, False),
-        (lambda self: self.total, add_to_total, False),
-        (lambda self: TRACKS.clear(), lambda self: len(TRACKS), False),
-        (lambda self: helpers.TRACKS.clear(), lambda self: len(TRACKS), False),
-        (lambda self: TRACKS, reset, False),
-        (lambda self: num_calls, count_call, False),
-        (lambda self: len(TRACKS), count_call, True),
-        (lambda self: log.debug(np.r_[num_calls]), lambda self: log.debug(np.r_[num_calls]), True),
-    ],
+    ("attributes", "overlaps"), [({}, False), ({"read_ahead": True}, True), ({"read_ahead": 8}, False)]
 )
-def test_methods_overlap_unless_they_share_state(in_read, in_compute, overlaps):
-    model = type("Toy", (Stateful,), {"__module__": __name__, "in_read": in_read, "in_compute": in_compute})
+def test_methods_overlap_only_with_read_ahead(attributes, overlaps):
+    class Threads(VideoModel):
+        name = "toy"
+
+        def read(self, video):
+            return threading.get_ident()
+
+        def compute(self, model, reading_thread):
+            return reading_thread != threading.get_ident()
+
+    model = type("Toy", (Threads,), {"__module__": __name__, **attributes})
     assert list_values(extract_all("v/a.mp4", model, output=None)) == [overlaps]
 
 

@@ -28,7 +28,6 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FP16_MODELS, FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
-from ..extraction.pipelines.compute_thread import wait_for_previous_compute
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
@@ -343,18 +342,15 @@ class VideoModel(ModelFamily):
 
     Attributes:
         checkpoint: The local file or folder of `weights`, downloaded and verified, for use in `load_model`.
+        read_ahead: Read the next video while another thread computes the previous video, except on MPS. Set it only
+            if `read` and `compute` share nothing that changes, such as a tracker, a buffer or a random generator.
     """
 
     Settings: ClassVar[type[Any]] = VideoModelSettings
     weights: ClassVar[Any] = None
     vf_uses_columns: ClassVar[bool] = True
     checkpoint: Path
-
-    def __setattr__(self, name: str, value: Any) -> None:
-        # `read` may run while another thread computes the previous video. Without this wait, an assignment in `read`,
-        # such as `self.fps = video.fps`, would change a value that the previous video's `compute` still uses.
-        wait_for_previous_compute()
-        super().__setattr__(name, value)
+    read_ahead: bool = False
 
     def load_model(self, device: str) -> Any:
         """Load the object that `compute` receives as `model`. This method is called once in each worker.
@@ -368,9 +364,7 @@ class VideoModel(ModelFamily):
     def read(self, video: VideoReader) -> Any:
         """Read from one video the data that `compute` receives as `inputs`.
 
-        This method may run while another thread calls `compute` for the previous video. The two calls do not overlap if
-        they use the same mutable attribute or global variable. The video is closed when this method returns, unless the
-        result contains a generator or the video itself.
+        The video is closed when this method returns, unless the result contains a generator or the video itself.
         """
 
     @abstractmethod

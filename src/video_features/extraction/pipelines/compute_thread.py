@@ -1,4 +1,4 @@
-"""Lets a `VideoModel` compute one video while the next video is read:
+"""Lets a `VideoModel` with `read_ahead` compute one video while the next video is read:
 
 decoding thread    read a | read b    | write a, read c | write b …
 compute thread            | compute a | compute b       | compute c …
@@ -6,10 +6,8 @@ compute thread            | compute a | compute b       | compute c …
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from ..._utils.signals import raise_if_stopped
@@ -64,23 +62,3 @@ class ComputeThread:
     def _report_wait(self, index: int | None) -> None:
         if self._on_wait is not None and self._computing_index != self._reading_index:
             self._on_wait(index)
-
-
-_overlapping_thread: ContextVar[ComputeThread | None] = ContextVar("overlapping_thread", default=None)
-
-
-@contextmanager
-def reading_ahead_of(thread: ComputeThread | None) -> Iterator[None]:
-    """Within the block, `wait_for_previous_compute` waits for this thread."""
-    token = _overlapping_thread.set(thread)
-    try:
-        yield
-    finally:
-        _overlapping_thread.reset(token)
-
-
-def wait_for_previous_compute() -> None:
-    """Within `read`, wait until the previous video or segment is computed. Elsewhere, do nothing."""
-    thread = _overlapping_thread.get()
-    if thread is not None:
-        thread.wait()

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
+from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from ..._utils.logs import log_traceback
@@ -22,15 +23,18 @@ from ...results import Features
 from ...runtimes.devices import is_out_of_memory
 from ..segments.segmentation import Segmentation
 from ..whole_video.computed_steps import ComputedSteps
-from ..whole_video.shared_state import list_parts
 from .base import Pipeline, PipelineContext, PositionCallback
-from .compute_thread import reading_ahead_of
 from .result_builder import ResultBuilder
 
 if TYPE_CHECKING:
     from ..whole_video.video_extractor import VideoExtractor
 
 log = logging.getLogger(__name__)
+
+# These limits keep `_is_lazy` fast, as it runs for each video. An attribute may take two levels: `__dict__` and value.
+MAX_DEPTH = 6
+MAX_PARTS_PER_OBJECT = 100
+MAX_PARTS_PER_LEVEL = 1000
 
 
 class VideoPipeline(Pipeline):
@@ -109,10 +113,8 @@ class VideoPipeline(Pipeline):
             end = video.end_seconds
             inputs = self._read_inputs(video)
             compute = partial(self._compute, inputs, segment, start, end)
-            input_objects = list_parts([inputs])  # includes nested items and attributes
-            self._is_streamed = any(isinstance(part, Iterator | VideoReader) for part in input_objects)
-            # Where possible, `compute` runs in the background thread, so that the next `read` overlaps with it.
-            if self._thread is None or self._is_streamed or not self._extractor.can_read_ahead(input_objects):
+            self._is_streamed = _is_lazy(inputs)
+            if self._thread is None or self._is_streamed or not self._extractor.reads_ahead:
                 self._results.append(self._compute_now(compute))
             else:
                 # `compute` must not use the video. Close it first, so that such a mistake fails regardless of timing.
@@ -130,8 +132,7 @@ class VideoPipeline(Pipeline):
         if self._thread is None or not self._thread.is_busy:
             return read()
         try:
-            with reading_ahead_of(self._thread):
-                return read()
+            return read()
         except Exception as error:
             if not any(map(is_out_of_memory, iter_causes(error))):
                 raise
@@ -208,3 +209,21 @@ class VideoPipeline(Pipeline):
         for segment, part in zip(self._segments, parts, strict=True):
             texts += [self._segmentation.texts[segment]] * len(part.start_seconds)
         return texts
+
+
+def _is_lazy(inputs: object) -> bool:
+    """Return whether the result of `read` has an iterator or the video among its nested items and attributes."""
+    level = [inputs]
+    for _ in range(MAX_DEPTH):
+        if any(isinstance(value, Iterator | VideoReader) for value in level):
+            return True
+        parts = [part for value in level for part in _list_parts(value)[:MAX_PARTS_PER_OBJECT]]
+        level = parts[:MAX_PARTS_PER_LEVEL]
+    return False
+
+
+def _list_parts(value: object) -> list[object]:
+    # Leave out globals, classes and modules, through which almost every object could be reached.
+    if isinstance(value, FunctionType):
+        return [*gc.get_referents(*value.__closure__ or ()), *(value.__defaults__ or ())]
+    return [] if isinstance(value, type | ModuleType) else gc.get_referents(value)

@@ -41,7 +41,6 @@ from ..pipelines.base import Pipeline, PipelineContext
 from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
-from .shared_state import SharedState
 
 log = logging.getLogger(__name__)
 
@@ -55,6 +54,7 @@ class VideoFunctions(Protocol):
     """See `VideoModel`."""
 
     checkpoint: Path
+    read_ahead: bool
 
     def load_model(self, device: str) -> Any: ...
     def read(self, video: VideoReader) -> Any: ...
@@ -78,7 +78,6 @@ class VideoExtractor(Extractor):
     warned_topics: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     _device: Device = field(default=CPU, init=False, repr=False, compare=False)
     _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
-    _shared_state: SharedState | None = field(default=None, init=False, repr=False, compare=False)
     _is_borrowed: bool = field(default=False, init=False, repr=False, compare=False)
 
     @property
@@ -98,7 +97,6 @@ class VideoExtractor(Extractor):
         if self._is_borrowed and device == self._device:  # reuse the model that another extractor has loaded
             return super().load_on(device)
         self._device = device
-        self._shared_state = None  # what `read` and `compute` share is detected again for the new model
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
         with _using_torch(device, computes=False):
@@ -172,19 +170,12 @@ class VideoExtractor(Extractor):
             on_file_property=columns.note_file_property,
         )
 
-    def can_read_ahead(self, input_parts: list[object]) -> bool:
-        """Return whether the next `read` may overlap with `compute`.
-
-        `input_parts` are the objects, such as arrays and lists, that make up the result of the last `read`.
-        """
+    @property
+    def reads_ahead(self) -> bool:
+        """Whether the next `read` may overlap with `compute`."""
         if self._device.type == "mps":  # `read` may use the device too, and two threads on MPS abort the process
             return False
-        if self._shared_state is None:
-            self._shared_state = SharedState(self.functions, self.model)
-            if self._shared_state.names:
-                names = ", ".join(sorted(self._shared_state.names))
-                log.debug("%s: read and compute take turns, because both may use %s", self.name, names)
-        return not self._shared_state.names and not self._shared_state.is_reused_by_read(input_parts)
+        return self.functions.read_ahead is True  # a plug-in may use this name for a number or a method
 
     def call_read(self, video: VideoReader, location: str) -> Any:
         with timed("decoding"), _using_torch(self._device, computes=False):
