@@ -41,6 +41,16 @@ def test_search_prefers_the_embedding_and_takes_a_key(folder, caplog):
         vf.search(folder, like="v2")
 
 
+def test_integer_vector_is_preferred_to_a_single_float(tmp_path, caplog):
+    extract_results([{"level": 0.5, "counts": [5, 0]}, {"level": 0.7, "counts": [3, 4]}], tmp_path)
+    assert search_scores(tmp_path) == [1, 0.6]
+    assert not vf.find_duplicates(tmp_path, 0.9).pairs
+    assert len(vf.find_duplicates(tmp_path, 0.9, key="level").keep) == 2
+    assert "all videos are kept" in caplog.text
+    assert search_scores(tmp_path, key="level") == [1, 1]
+    assert "only its sign" in caplog.text
+
+
 def test_search_averages_arrays_of_different_lengths(tmp_path):
     extract_results([[[1.0, 0]], [[6.0, 0], [0, 8]], np.zeros((0, 2))], tmp_path / "rows")
     assert search_scores(tmp_path / "rows") == [1, 0.6]

@@ -160,7 +160,11 @@ def find_duplicates_in(
         matcher = CrossSetMatcher(vectors, videos, share, lowest_threshold, against_videos, progress=progress)
     else:
         matcher = DuplicateMatcher(vectors, videos, share, lowest_threshold, progress=progress)
-    if threshold is None:  # only collect sample pairs at several thresholds, to help the user choose
+    if both.get_embedding_dim(key) == 1:
+        warnings.append(f"all videos are kept: {key} has one number per time step, and duplicates need embeddings")
+        matches: list[Match] = []
+        samples = [_to_sample(lowest_threshold, ())]
+    elif threshold is None:  # only collect sample pairs at several thresholds, to help the user choose
         matches = []
         samples = list(_iter_threshold_samples(matcher, videos))
     else:

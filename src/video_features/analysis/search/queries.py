@@ -168,6 +168,8 @@ def _report_searched_array(saved: FeatureItem, *, is_default: bool) -> None:
     if is_default:
         for message in describe_default_key(saved.output, key):
             log.warning(Message("{}: {}", saved.model, message))
+    if saved.dim == 1:
+        log.warning("%s: %s has one number per time step, so scores compare only its sign", saved.model, key)
     if metadata.is_from_video_model and len(metadata.shapes[key]) > 2:
         log.info("%s: %s is averaged over all axes but the last", saved.model, key)
 

@@ -150,7 +150,7 @@ class SavedOutput(ABC):
         """Return the key of the array that analysis uses unless the user chooses another.
 
         This is the first array, but a user's model may also return IDs or scores. For such a model, the output is
-        loaded, to prefer floats to integers, and then vectors to single numbers.
+        loaded, to prefer vectors to single numbers, and then floats to integers.
         """
         shapes = self.metadata.shapes
         if len(shapes) == 1 or not self.metadata.is_from_own_model:
@@ -158,8 +158,8 @@ class SavedOutput(ABC):
         features = self.load()
         # An array that has scales holds quantized floats.
         float_keys = [key for key in shapes if key in (features.scales or {}) or features.values[key].dtype.kind == "f"]
-        candidates = float_keys or list(shapes)
-        return next((key for key in candidates if get_vector_dim(shapes[key]) > 1), candidates[0])
+        candidates = [key for key in shapes if get_vector_dim(shapes[key]) > 1] or list(shapes)
+        return next((key for key in candidates if key in float_keys), candidates[0])
 
     def count_measured(self, key: str) -> int:
         """Return the number of time steps, without the steps for which a `VideoModel` returned NaN in array `key`."""
