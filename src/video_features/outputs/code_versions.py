@@ -26,6 +26,7 @@ from .provenance import Provenance
 log = logging.getLogger(__name__)
 
 VERSIONS_LOG = ".video_features/code_versions"
+SHOWN_HASH_DIGITS = 12
 
 
 def get_code_settings(provenance: Provenance) -> dict[str, Any]:
@@ -64,6 +65,40 @@ def _hash_settings(settings: Mapping[str, Any]) -> str:
 def is_same_code(stored: Provenance, current: Provenance) -> bool:
     """Return whether a stored output was computed by the run's code, or by a version that counts as the same code."""
     return not list_versions(stored).isdisjoint(list_versions(current) | current.linked_versions)
+
+
+def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
+    """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
+    if stored.code is not None:
+        return []
+    return [f"weights of {key}" for key in current.weights if key.startswith(f"{current.feature}/")]
+
+
+def list_equivalent_settings(first: Provenance, second: Provenance) -> list[str]:
+    """Return the compared settings in which two outputs may differ although they come from the same model."""
+    names = []
+    if first.code or second.code:
+        names += list_untracked_checkpoints(first, second) + list_untracked_checkpoints(second, first)
+    if is_same_code(first, second):
+        names += get_code_settings(second)
+    return names
+
+
+def find_differences(first: Provenance, second: Provenance) -> dict[str, tuple[str, str]]:
+    """Return what distinguishes the models and settings of two outputs, by name, with both values as text."""
+    one = {"feature": first.feature, **first.get_compared_settings()}
+    two = {"feature": second.feature, **second.get_compared_settings()}
+    if one == two:
+        return {}
+    actual_one, actual_two = first.unlinked.get_compared_settings(), second.unlinked.get_compared_settings()
+    equivalent = [name for name in actual_one if actual_one[name] == actual_two.get(name)]  # links vary by folder
+    equivalent += list_equivalent_settings(first, second)
+    differences = {}
+    for name in one | two:
+        if one.get(name) != two.get(name) and name not in equivalent:
+            length = SHOWN_HASH_DIGITS if "weights of " in name else None
+            differences[name] = str(one.get(name, "the default"))[:length], str(two.get(name, "the default"))[:length]
+    return differences
 
 
 def lacks_link(stored: Provenance, current: Provenance) -> bool:

@@ -9,7 +9,6 @@ import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from itertools import pairwise
-from typing import Any
 
 import numpy as np
 import safetensors
@@ -17,6 +16,7 @@ import safetensors.numpy
 
 from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
+from ...outputs.code_versions import find_differences
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
@@ -63,14 +63,11 @@ class Classifier:
 
     def check_features(self, feature_set: FeatureSet) -> None:
         """Raise OutputError unless all videos were extracted like the training videos."""
-        expected = _get_settings(self.provenance)
         for video in feature_set.videos:
-            actual = _get_settings(video.metadata.provenance)
-            for name in expected | actual:
-                if expected.get(name) == actual.get(name):
+            for name, values in find_differences(self.provenance, video.metadata.provenance).items():
+                if name == "segments":  # each set of videos has its own segment table
                     continue
-                here = str(actual.get(name, "the default"))[:MAX_SHOWN_CHARACTERS]
-                trained = str(expected.get(name, "the default"))[:MAX_SHOWN_CHARACTERS]
+                trained, here = (value[:MAX_SHOWN_CHARACTERS] for value in values)
                 raise OutputError(
                     f"{video.source}: its {name} is {here}, but the classifier was trained with {trained}; "
                     "extract it with the same command as the training videos"
@@ -175,12 +172,3 @@ def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Proba
     first = np.searchsorted(steps.times, steps.times - reach)
     stop = np.searchsorted(steps.times, steps.times + reach)
     return totals[stop] - totals[first]
-
-
-def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return the settings that must be the same as in training.
-
-    `segments` is left out, because each set of videos has its own segment table.
-    """
-    settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
-    return {name: value for name, value in settings.items() if name != "segments"}

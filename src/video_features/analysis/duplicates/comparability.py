@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ...errors import OutputError, SettingsError
 from ...messages import Hint, either
-from ...outputs.provenance import Provenance
+from ...outputs.code_versions import find_differences
 from ...outputs.readers.feature_set import FeatureSet
 from ...settings.shared import Group, list_settings
 from ...storage.paths.locations import canonical_location, display_location
 
 SPACE_SETTINGS = ("weights", *list_settings(Group.LAYERS))  # prefixes of the settings that select the embedding space
-SHOWN_HASH_DIGITS = 12
 
 
 def check_same_embedding_space(feature_set: FeatureSet) -> None:
     """Raise OutputError if the videos differ in weights, pooling or layer."""
-    expected = feature_set.provenance.get_compared_settings()
+    # A legacy output may lack checkpoints in which the other outputs differ.
+    first = max(feature_set.videos, key=lambda video: len(video.metadata.provenance.weights))
     for video in feature_set.videos:
-        actual = video.metadata.provenance.get_compared_settings()
-        for name in expected.keys() | actual.keys():
-            if name.startswith(SPACE_SETTINGS) and expected.get(name) != actual.get(name):
+        for name in find_differences(first.metadata.provenance, video.metadata.provenance):
+            if name.startswith(SPACE_SETTINGS):
                 raise OutputError(
-                    f"{display_location(feature_set.root)}: {feature_set.videos[0].name} and {video.name} differ in "
+                    f"{display_location(feature_set.root)}: {first.name} and {video.name} differ in "
                     f"their {name}, so their embeddings are not comparable; pass the output folder of a single run"
                 )
 
@@ -39,14 +36,10 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
                 either("extract each set into its own folder", Hint("omit {against} to find duplicates within one set"))
             ],
         )
-    settings_here, settings_there = _get_settings(checked.provenance), _get_settings(against.provenance)
     warnings = []
-    for name in settings_here | settings_there:
-        if settings_here.get(name) == settings_there.get(name):
+    for name, (value_here, value_there) in find_differences(checked.provenance, against.provenance).items():
+        if name == "segments":  # each set of videos has its own segment table
             continue
-        max_length = SHOWN_HASH_DIGITS if name.startswith("weights") else None
-        value_here = str(settings_here.get(name, "the default"))[:max_length]
-        value_there = str(settings_there.get(name, "the default"))[:max_length]
         difference = f"{name}: {value_here} in {here}, {value_there} in {there}"
         changes_embedding_space = name in ("feature", "model_name", "per") or name.startswith(SPACE_SETTINGS)
         if changes_embedding_space:
@@ -58,12 +51,6 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
         difference = f"dimension: {dim_here} in {here}, {dim_there} in {there}"
         raise OutputError(f"the sets are not comparable ({difference}); extract both with the same command")
     return warnings
-
-
-def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
-    # Each set of videos has its own segment table.
-    return {name: value for name, value in settings.items() if name != "segments"}
 
 
 def _list_files(feature_set: FeatureSet) -> set[str]:

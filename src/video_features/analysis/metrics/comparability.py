@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import combinations
 from statistics import median
-from typing import Any
 
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, either
+from ...outputs.code_versions import find_differences
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
@@ -27,7 +28,6 @@ MINOR_SETTINGS = {
 }
 FRAME_SIZE = "picture size"  # the key in summary files
 MAX_LISTED_VALUES = 3
-SHOWN_HASH_DIGITS = 12
 # Two sets are reported as different if this fraction of their videos differs in a property, or if their median
 # durations differ by this fraction.
 MIN_DIFFERENCE = 0.2
@@ -131,18 +131,15 @@ def check_comparable(sets: Sequence[SetMetadata], force: bool) -> tuple[str, ...
 
 def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
     """Describe the differences, within and between sets, that change the embeddings."""
-    # A set may have been extracted with several configurations. Compare each configuration with the very first.
-    configurations = ((metadata, provenance) for metadata in sets for provenance in metadata.made_by)
-    (first_set, first), *others = configurations
+    configurations = [(metadata, provenance) for metadata in sets for provenance in metadata.made_by]
     mismatches: dict[str, str] = {}
-    for other_set, other in others:
-        first_settings = _decisive_settings(first, first_set.key)
-        other_settings = _decisive_settings(other, other_set.key)
-        for name in _select_comparable_settings(first, other, list(first_settings | other_settings)):
-            if first_settings.get(name) != other_settings.get(name):
-                max_length = SHOWN_HASH_DIGITS if "weights" in name else None
-                first_value = str(first_settings.get(name, "the default"))[:max_length]
-                other_value = str(other_settings.get(name, "the default"))[:max_length]
+    for (first_set, first), (other_set, other) in combinations(configurations, 2):
+        differences = find_differences(first, other)
+        if first_set.key != other_set.key:
+            differences["key"] = first_set.key, other_set.key
+        for name in _select_comparable_settings(first, other, list(differences)):
+            if name in differences and name not in MINOR_SETTINGS:
+                first_value, other_value = differences[name]
                 where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
                 mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
@@ -159,11 +156,6 @@ def _select_comparable_settings(first: Provenance, other: Provenance, all_names:
     if first.model_name and other.model_name and paths_differ:
         return ["key", "model_name"]
     return ["key"]
-
-
-def _decisive_settings(provenance: Provenance, key: str) -> dict[str, Any]:
-    settings = {name: value for name, value in provenance.get_compared_settings().items() if name not in MINOR_SETTINGS}
-    return {"feature": provenance.feature, **settings, "key": key}
 
 
 def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) -> Standard | None:

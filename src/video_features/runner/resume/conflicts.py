@@ -13,7 +13,7 @@ from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, Setting, either, join_messages
-from ...outputs.code_versions import get_code_settings, is_same_code
+from ...outputs.code_versions import get_code_settings, list_equivalent_settings
 from ...outputs.model_signature import list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
@@ -165,29 +165,15 @@ def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
     return old != new and _are_same_except_for_code(old, new, current) and not _find_objection(stored, current)
 
 
-def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
-    """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
-    if stored.code is not None:
-        return []
-    return [f"weights of {key}" for key in current.weights if key.startswith(f"{current.feature}/")]
-
-
 def _align_settings(
     stored: Provenance, current: Provenance, *, overwrite: bool
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the stored and the current settings, without the differences that are not conflicts.
-
-    The result omits the checkpoints that an older release did not record. It also omits the digests of a user's code if
-    the two versions of the code are equivalent.
-    """
+    """Return the stored and the current settings, without the differences that are not conflicts."""
     # `unlinked` describes the code that actually ran, and not a version that it was declared equivalent to.
     old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)
     if old == new:
         return old, new
-    ignored = list_untracked_checkpoints(stored, current)
-    if is_same_code(stored, current):
-        ignored += get_code_settings(current)
-    for name in ignored:
+    for name in list_equivalent_settings(stored, current):
         old.pop(name, None)
         new.pop(name, None)
     return old, new

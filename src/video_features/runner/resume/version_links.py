@@ -14,13 +14,19 @@ from ...errors import WriteError, pluralize
 from ...extraction import Extractor
 from ...messages import Message
 from ...outputs.base import Sink
-from ...outputs.code_versions import CodeVersions, VersionLink, get_code_settings, list_versions
+from ...outputs.code_versions import (
+    CodeVersions,
+    VersionLink,
+    get_code_settings,
+    list_untracked_checkpoints,
+    list_versions,
+)
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, WeightsMetadata
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...settings import RunSettings
 from ...storage.paths.locations import Location
-from .conflicts import differs_only_in_code, list_untracked_checkpoints
+from .conflicts import differs_only_in_code
 from .known_videos import list_run_outputs
 
 log = logging.getLogger(__name__)
