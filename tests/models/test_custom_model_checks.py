@@ -389,7 +389,7 @@ def test_conflict_names_what_differs():
         return model
 
     save(build())
-    assert "changed: args)" in save(build(job=1)).reason
+    assert "changed: args.job)" in save(build(job=1)).reason
     assert "changed: net.1.running_mean)" in save(build(shift=1)).reason
     assert "changed: transform)" in save(build(), transform=v2.Resize(8)).reason
 

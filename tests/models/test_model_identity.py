@@ -14,8 +14,20 @@ from torch import nn
 
 from support.media.media_files import write_audio
 from support.running import run_cli
-from video_features import SettingsError, extract, iter_features, load_features, plan, search, status
-from video_features.outputs.provenance import Provenance
+from video_features import (
+    OutputError,
+    SettingsError,
+    classify,
+    compare,
+    extract,
+    find_duplicates,
+    iter_features,
+    load_features,
+    plan,
+    search,
+    status,
+)
+from video_features.outputs.provenance import Provenance, get_library_versions
 
 TOY = """
 from pathlib import Path
@@ -225,7 +237,7 @@ def test_globals_count_only_if_the_user_changes_them():
     assert run(cell["Toy"], "ab") == ["skipped", "done"]
     assert run(cell["Toy"], "abc") == ["skipped", "skipped", "done"]
     cell["scale"] = 2
-    assert "changed: compute)" in get_conflict(cell["Toy"])
+    assert "scale" in get_conflict(cell["Toy"])
 
 
 def test_weights_may_be_a_folder():
@@ -307,3 +319,122 @@ def test_importlib_finds_a_module_beside_the_file():
 def test_constructor_that_drops_the_settings_is_explained(body):
     with pytest.raises(SettingsError, match=r"super\(\).__init__\(settings\)"):
         run(write_toy(body=body))
+
+
+def define_toy(*arguments, **keywords):
+    return run_file(write_toy(*arguments, **keywords))["Toy"]
+
+
+def edit_sidecars(edit):
+    for sidecar in Path("out/toy").glob("*.json"):
+        metadata = json.loads(sidecar.read_text())
+        edit(metadata)
+        sidecar.write_text(json.dumps(metadata))
+
+
+@pytest.mark.parametrize("create", [write_toy, define_toy])
+@pytest.mark.parametrize("body", ["size = 1", "weights = Weights(path=__file__)"])
+def test_read_ahead_is_no_change(create, body):
+    run(create(body=body))
+    ahead = body + "\n    read_ahead = True  # faster"
+    assert run(create(body=ahead), "ab") == ["skipped", "done"]
+    assert not status("out")[0].conflicting
+    assert run(create(body=body), "abc") == ["skipped", "skipped", "done"]
+    assert count_models("abc") == 1
+    assert run(create("-frames", body=ahead)) == ["failed"]
+
+
+def test_held_extractor_counts_by_its_settings_and_weights(caplog):
+    def hold(settings):
+        return define_toy("len(held.name)", top=f"from video_features import load\nheld = load('inner.py', {settings})")
+
+    Path("w.txt").write_text("1")
+    Path(write_toy(body="weights = Weights(path='w.txt')")).rename("inner.py")
+    run(hold(""))
+    assert run(hold("device='cpu'"), "ab") == ["skipped", "done"]
+    assert count_models("ab") == 1
+    assert "not compared" not in caplog.text
+    assert "(changed: held)" in get_conflict(hold("dtype='float16'"))
+    Path("w.txt").write_text("22")
+    assert "other weights" in get_conflict(hold(""), assume_unchanged=True)
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_held_features_survive_an_upgrade(is_legacy, monkeypatch):
+    top = "from video_features import load\nheld = load('quality').extract('{}', source_fps=4)"
+    monkeypatch.setitem(get_library_versions(), "video_features", "0.5.0")
+    monkeypatch.setitem(get_library_versions(), "video_features_revision", "6")
+    run(define_toy("len(held)", top=top.format("b")))
+    if is_legacy:
+        edit_sidecars(lambda metadata: metadata["code"].pop("aliases"))
+        shutil.rmtree("out/.video_features")
+    else:
+        monkeypatch.setitem(get_library_versions(), "av", "99")
+    monkeypatch.setitem(get_library_versions(), "video_features", "99")
+    assert run(define_toy("len(held)", top=top.format("b"))) == ["skipped"]
+    assert run(define_toy("len(held)", top=top.format("c"))) == ["failed"]
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_held_index_counts_by_the_outputs_of_other_models(format):
+    top = "from video_features import open_index\nindex = open_index('out')"
+    run("quality", format=format)
+    run(define_toy("len(index.load('a', 'quality'))", top=top))
+    assert run(define_toy("len(index.load('a', 'quality'))", top=top + "\nindex.videos")) == ["skipped"]
+    run("quality", "b", format=format)
+    assert "(changed: index)" in get_conflict(define_toy("len(index.load('a', 'quality'))", top=top))
+
+
+def test_padding_of_a_structured_array_is_no_data():
+    top = "nodes = np.frombuffer(bytes({}), np.dtype('u1,u2', align=True))"  # the second byte is padding
+    run(define_toy("len(nodes)", top=top.format([1, 0, 2, 2])))
+    assert run(define_toy("len(nodes)", top=top.format([1, 9, 2, 2]))) == ["skipped"]
+    assert run(define_toy("len(nodes)", top=top.format([1, 0, 9, 2]))) == ["failed"]
+
+
+@pytest.mark.parametrize("is_inherited", [False, True])
+def test_conflict_names_the_field_of_args(is_inherited):
+    cell = run_file(write_toy("args.size", top="import argparse\nargs = argparse.Namespace(size=1, workers=8)"))
+    toy = type("Child", (cell["Toy"],), {"__module__": "__main__"}) if is_inherited else cell["Toy"]
+    run(toy)
+    cell["args"].workers = 4
+    assert "(changed: args.workers); set assume_unchanged" in get_conflict(toy)
+    assert run(toy, assume_unchanged=True) == ["skipped"]
+
+
+def test_conflict_names_another_python():
+    run(define_toy())
+    edit_sidecars(lambda metadata: metadata["versions"].update(python="3.9.1"))
+    toy = define_toy("+frames")  # other bytecode
+    assert "Python was 3.9 and is 3." in get_conflict(toy)
+    assert run(toy, assume_unchanged=True) == ["skipped"]
+
+
+def test_hint_for_random_weights_ends_the_conflicts(caplog):
+    top = "import torch\ntorch.manual_seed({})\nnet = torch.nn.Linear(1, 1)"
+    run(define_toy("net.bias", top=top.format(1)))
+    reason = get_conflict(define_toy("net.bias", top=top.format(2)))
+    assert all(word in reason for word in ("changed: net", "manual_seed", "load_model", "overwrite"))
+    assert run(define_toy("net.bias", top=top.format(0)), overwrite=True) == ["done"]
+    assert run(define_toy("net.bias", top=top.format(0))) == ["skipped"]
+    assert "not compared" not in caplog.text
+
+
+def test_analysis_accepts_a_legacy_folder_with_only_the_first_checkpoint():
+    toy = Path(write_toy_with_two_checkpoints())
+    toy.write_text(toy.read_text().replace("return frames", "return [frames, 1.0]"))
+    run(str(toy), "abc")
+    Path("out").rename("new")
+    run(str(toy), "abc")
+    edit_sidecars(lambda metadata: (metadata.pop("code"), metadata["weights"].pop("toy/two")))
+    Path("labels.csv").write_text("path,label,split\na,x,train\nb,y,train\nc,x,test\n")
+    classify("out", labels="labels.csv").save_classifier("kinds.safetensors")
+    classify("new", classifier="kinds.safetensors")
+    compare("out", "new")
+    assert find_duplicates("new", 0.999, against="out").pairs
+
+    Path("two").write_text("22")
+    shutil.rmtree("out")
+    run(str(toy), "abc")
+    with pytest.raises(OutputError, match="weights of toy/two"):
+        find_duplicates("new", 0.999, against="out")

@@ -1,6 +1,6 @@
 """Which versions of a user's model count as the same model in an output folder.
 
-Two versions are linked if they differ only in paths, or if a run with `assume_unchanged` has declared them equal:
+Two versions are linked if they share a digest, or if a run with `assume_unchanged` has declared them equal:
 
     output   settings.configuration   counts_as.configuration
     a        1f3a (before an edit)
@@ -45,16 +45,16 @@ def get_linked_settings(metadata: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def list_versions(provenance: Provenance) -> set[str]:
-    """Return the IDs of a model's code version.
-
-    If the model's attributes include file paths, there is a second ID that is computed without the paths.
-    """
+    """Return the IDs of a model's code version: one for its digest, and one for each equivalent digest."""
     settings = get_code_settings(provenance)
     versions = {_hash_settings(settings)}
     code = provenance.code
-    if code is not None and code.digest_without_paths:
-        settings["configuration"] = settings["configuration"].replace(code.digest, code.digest_without_paths)
-        versions.add(_hash_settings(settings))
+    if code is None:
+        return versions
+    for digest in filter(None, [code.digest, code.digest_without_paths, *code.aliases]):
+        equivalent = settings | {"configuration": settings["configuration"].replace(code.digest, digest)}
+        aliased = {name: code.weights_aliases.get(value, value) for name, value in equivalent.items()}
+        versions |= {_hash_settings(equivalent), _hash_settings(aliased)}
     return versions
 
 
@@ -120,7 +120,7 @@ class VersionLink:
         model: The `model_label`.
         versions: IDs from `list_versions` that count as the same code.
         counts_as: The `Provenance.counts_as` of these versions.
-        is_assumed: Whether `assume_unchanged` has linked the versions. Otherwise they differ only in paths.
+        is_assumed: Whether `assume_unchanged` has linked the versions. Otherwise they share a digest.
     """
 
     model: str

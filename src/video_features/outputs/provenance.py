@@ -93,6 +93,12 @@ class CodeMetadata:
         time_steps: The lengths and hops of the model's windows, by name.
         part_hashes: See `hash_parts`. The parts are files or attributes. Empty if the signatures have the hashes.
         part_names: The names of those parts. They are not saved.
+        aliases: The digests of equivalent versions, such as the model without `read_ahead`.
+        weights_aliases: Maps the SHA-256 of a Python file in `weights` to its SHA-256 without `read_ahead`.
+        checkpoints: A digest of the checkpoints of the extractors that the model holds.
+        details: For a part such as a method, the digests of the variables and fields in it, by name. Not saved.
+        detail_hashes: See `hash_parts`.
+        covers_weights: Whether undeclared weights are compared: in memory, or in a setting's file. Not saved.
     """
 
     digest: str
@@ -101,9 +107,19 @@ class CodeMetadata:
     time_steps: dict[str, float] = field(default_factory=dict)
     part_hashes: str = ""
     part_names: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    aliases: list[str] = field(default_factory=list)
+    weights_aliases: dict[str, str] = field(default_factory=dict)
+    checkpoints: str = ""
+    details: dict[str, dict[str, str]] = field(default_factory=dict, compare=False, repr=False)
+    detail_hashes: str = ""
+    covers_weights: bool = field(default=False, compare=False, repr=False)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(vars(CodeMetadata(**state)))  # legacy pickles lack fields
 
     def as_json(self) -> dict[str, Any]:
-        return {name: value for name, value in vars(self).items() if value and name != "part_names"}
+        saved = {item.name for item in fields(self) if item.compare}
+        return {name: value for name, value in vars(self).items() if value and name in saved}
 
 
 @dataclass(frozen=True)

@@ -40,7 +40,11 @@ class RunNotices:
         self._colors = ColorNotice()
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(decider)
-        self._without_checkpoint = {name for name, one in decider.provenance.items() if one.code and not one.weights}
+        self._without_checkpoint = {
+            name
+            for name, one in decider.provenance.items()
+            if one.code and not one.weights and not one.code.covers_weights
+        }
         self._num_kept = 0
         self._has_replaced = False
 

@@ -35,7 +35,6 @@ METHODS: dict[str, type[Method]] = {"linear": LinearProbe, "knn": NearestNeighbo
 HEADER_KEY = "video_features.classifier"
 FILE_VERSION = 1
 HEADER_SIZE_BYTES = 8  # a safetensors file starts with the length of its JSON header
-MAX_SHOWN_CHARACTERS = 40  # of a setting's value in a message
 MIN_STEP_SECONDS = 1e-3  # the weight of a time step without duration
 
 
@@ -64,10 +63,9 @@ class Classifier:
     def check_features(self, feature_set: FeatureSet) -> None:
         """Raise OutputError unless all videos were extracted like the training videos."""
         for video in feature_set.videos:
-            for name, values in find_differences(self.provenance, video.metadata.provenance).items():
+            for name, (trained, here) in find_differences(self.provenance, video.metadata.provenance).items():
                 if name == "segments":  # each set of videos has its own segment table
                     continue
-                trained, here = (value[:MAX_SHOWN_CHARACTERS] for value in values)
                 raise OutputError(
                     f"{video.source}: its {name} is {here}, but the classifier was trained with {trained}; "
                     "extract it with the same command as the training videos"

@@ -16,9 +16,7 @@ from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, Track
 from ...media.timeline.segments import Segment
 from ...media.video_reader import VideoReader
-from ...outputs.provenance import (
-    OWN_CODE_RUNTIME,
-)
+from ...outputs.provenance import OWN_CODE_RUNTIME
 from ...results import Features
 from ...runtimes.devices import is_out_of_memory
 from ..segments.segmentation import Segmentation

@@ -22,10 +22,7 @@ from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video_reader import VideoReader
 from ...messages import Hint, Message, either
-from ...outputs.provenance import (
-    Provenance,
-    WeightsMetadata,
-)
+from ...outputs.provenance import Provenance, WeightsMetadata
 from ...results import Features
 from ...runtimes.devices import CPU, Device
 from ...runtimes.memory_budget import get_memory_budget

@@ -38,6 +38,7 @@ class ModelIdentity:
         digest_without_paths: The model's digest with file paths ignored, or "" if that makes no difference.
         tensors: For a model given as a class, a digest of the tensors and floating-point arrays that it refers to.
         rehash: For a model given as a class, computes the digest of its current state. It is not sent to workers.
+        aliases, aliases_without_paths, details, checkpoints, covers_weights: See `CodeMetadata`.
     """
 
     parts: dict[str, str] = field(default_factory=dict)
@@ -47,6 +48,14 @@ class ModelIdentity:
     digest_without_paths: str = ""
     tensors: str = ""
     rehash: Callable[[], str] | None = None
+    aliases: list[str] = field(default_factory=list)
+    aliases_without_paths: list[str] = field(default_factory=list)
+    details: dict[str, dict[str, str]] = field(default_factory=dict)
+    checkpoints: str = ""
+    covers_weights: bool = False
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(vars(ModelIdentity(**state)))  # legacy pickles lack fields
 
 
 class CustomFeature(str):

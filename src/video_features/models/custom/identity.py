@@ -6,6 +6,7 @@ generated test inputs.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 from dataclasses import replace
@@ -21,6 +22,7 @@ from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, g
 from ...weights import Weights
 from ...weights.resolve import resolve_weights, verify_weights
 from .base import CustomFeature, ModelIdentity
+from .model_file import without_read_ahead
 from .path_rules import list_local_checkpoints
 from .run_state import noting_writes
 
@@ -38,6 +40,7 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
     # If a module's results cannot be compared, a changed path is the only sign that it reads a different file.
     must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
+    file_settings = _hash_file_settings(extractor)
     code = CodeMetadata(
         digest=feature.digest,
         digest_without_paths="" if must_compare_paths else identity.digest_without_paths,
@@ -45,8 +48,14 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
         time_steps=_describe_time_steps(extractor),
         part_hashes="" if signatures_have_parts else hash_parts(identity.parts),
         part_names=tuple(identity.parts),
+        aliases=sorted({*identity.aliases, *(() if must_compare_paths else identity.aliases_without_paths)}),
+        weights_aliases=_hash_declared_sources(feature),
+        checkpoints=identity.checkpoints,
+        details=identity.details,
+        detail_hashes="".join(map(hash_parts, identity.details.values())),
+        covers_weights=bool(identity.covers_weights or identity.checkpoints or file_settings),
     )
-    tracked = TrackedModel(code, _describe_other_checkpoints(extractor, feature), _hash_file_settings(extractor))
+    tracked = TrackedModel(code, _describe_other_checkpoints(extractor, feature), file_settings)
     return extractor.changed(vf_tracked=tracked, vf_model_file=feature.file)
 
 
@@ -94,6 +103,16 @@ def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) ->
             local = resolve_weights(weights, model=feature, allows_folder=True)
             checkpoints[f"{feature}/{name}"] = WeightsMetadata.from_weights(local)
     return checkpoints
+
+
+def _hash_declared_sources(feature: CustomFeature) -> dict[str, str]:
+    """Return {SHA-256: SHA-256 without `read_ahead`} for the Python files that a model declares as weights."""
+    hashes = {}
+    for weights in list_local_checkpoints(feature.family).values():
+        if weights.source.endswith(".py") and Path(weights.source).is_file():
+            source = Path(weights.source).read_bytes()
+            hashes[hashlib.sha256(source).hexdigest()] = hashlib.sha256(without_read_ahead(source)).hexdigest()
+    return {actual: alias for actual, alias in hashes.items() if actual != alias}
 
 
 def _hash_file_settings(extractor: Extractor) -> dict[str, str]:

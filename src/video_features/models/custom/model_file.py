@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
+READ_AHEAD_LINE = re.compile(rb"^[ \t]+read_ahead(: bool)? *= *(True|False) *(#.*)?\r?\n", re.MULTILINE)
+READ_AHEAD_PARAGRAPH = re.compile(rb"^(\r?\n)" + READ_AHEAD_LINE.pattern + rb"\r?\n", re.MULTILINE)
 
 # The digest of each user module when it was imported. Python imports a module once, so later edits have no effect.
 _imported_digests: dict[Path, str] = {}
@@ -72,8 +74,17 @@ def open_model_file(argument: str) -> CustomFeature:
     # Hash the code, file by file and as a whole, so that outputs of an edited model are recognized.
     identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **import_digests})
     digest = short_hash(repr((source, class_name, file.imports)), 16)
+    imported = [without_read_ahead(other.read_bytes()) for other in _find_imports(path, source, folders).values()]
+    imports = sorted(hashlib.sha256(text).hexdigest() for text in imported)
+    alias = short_hash(repr((without_read_ahead(source), class_name, imports)), 16)
+    identity.aliases = [] if alias == digest else [alias]
     feature_name = getattr(vars(module)[class_name], "name", "")
     return CustomFeature(feature_name, file.load_family, digest, argument, identity)
+
+
+def without_read_ahead(source: bytes) -> bytes:
+    """Return Python source without the lines that set `read_ahead`, which does not change a model's values."""
+    return READ_AHEAD_LINE.sub(b"", READ_AHEAD_PARAGRAPH.sub(rb"\1", source))
 
 
 @dataclass(frozen=True)

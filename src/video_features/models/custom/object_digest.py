@@ -10,13 +10,15 @@ import dis
 import hashlib
 import inspect
 import logging
+import math
 import sys
+from argparse import Namespace
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import is_dataclass, replace
 from functools import cache, cached_property, partial
 from pathlib import PurePath
-from types import CodeType, FunctionType, MethodType, ModuleType
+from types import CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -25,9 +27,10 @@ from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
 from ...extraction.stream import ModelSlot
 from .base import CustomFeature, ModelIdentity, is_library_path
+from .equivalents import Substitute, list_legacy_substitutes, to_meaning
 from .model_file import hash_module_files
 from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
-from .run_state import Container, read_original_entries
+from .run_state import Container, noting_writes, read_original_entries
 from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
 from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
 
@@ -35,6 +38,7 @@ log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
 MAX_REHASHED_BYTES = 1 << 20  # a larger array is hashed only once per call of `extract`
+MAX_NAMED_FIELDS = 200  # every sidecar file stores a hash for each field
 CYCLE = b"cycle"  # the digest of an object where it refers to itself, directly or indirectly
 SCALAR_TYPES = (str, int, float, complex, bytes, type(None))
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
@@ -66,13 +70,23 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         digest, identity = _states_after_runs[digest]
     else:
         # Hash again with file paths ignored, so that the model is still recognized after its files have moved.
-        pathless = hasher.restart(create_class_rule(model) if isinstance(model, type) else ignore_all_paths)
+        path_rule = create_class_rule(model) if isinstance(model, type) else ignore_all_paths
+        pathless = hasher.restart(path_rule)
         digest_without_paths = pathless.hash_model(model)
         identity = ModelIdentity(
             digest_without_paths="" if digest_without_paths == digest else digest_without_paths,
             tensors=hasher.hash_weights() if isinstance(model, type) else "",
             parts={name: pathless.hash(part).hex() for name, part in parts.items()},
+            covers_weights=hasher.has_seen_weights(),
         )
+        # Reading features fills their caches, which must not change the digest. The user's objects may raise anything.
+        with noting_writes(containers), log_and_ignore(Exception, log, "Cannot read what the model holds"):
+            identity.checkpoints = hasher.hash_checkpoints()
+            meaning: Substitute = partial(to_meaning, getattr(model, "name", ""))
+            for substitute in filter(hasher.is_affected_by, [*list_legacy_substitutes(), meaning]):
+                identity.aliases.append(hasher.restart(None, substitute).hash_model(model))
+                identity.aliases_without_paths.append(hasher.restart(path_rule, substitute).hash_model(model))
+            identity.details = hasher.restart(path_rule, meaning).hash_details(model, parts)
     return digest, replace(
         identity,
         containers=containers,
@@ -133,16 +147,17 @@ def list_module_parts(model: Any) -> dict[str, object]:
 
 
 class _ObjectHasher:
-    def __init__(self, path_rule: PathRule | None = None) -> None:
+    def __init__(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> None:
         self._path_rule = path_rule
+        self._substitute = substitute  # set for an alias digest, which also leaves out `read_ahead`
         self._hash_module_files = cache(hash_module_files)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
-        self._seen: dict[int, tuple[object, bytes]] = {}
+        self._seen: dict[int, tuple[Any, bytes]] = {}
 
-    def restart(self, path_rule: PathRule | None = None) -> _ObjectHasher:
+    def restart(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> _ObjectHasher:
         """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
-        hasher = _ObjectHasher(path_rule)
+        hasher = _ObjectHasher(path_rule, substitute)
         hasher._hash_module_files = self._hash_module_files
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
         return hasher
@@ -164,6 +179,59 @@ class _ObjectHasher:
         digests = {digest for value, digest in self._seen.values() if _may_be_weights(value)}
         return hash_object(digests)[:16] if digests else ""
 
+    def hash_checkpoints(self) -> str:
+        """Return a digest of the checkpoints of the extractors that were hashed, or "" if there are none."""
+        extractors = [value for value, _ in self._seen.values() if isinstance(value, Extractor)]
+        checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
+        digests = {weights.sha256 for weights in checkpoints if not weights.file.endswith(".py")}
+        return hash_object(digests)[:16] if digests else ""
+
+    def has_seen_weights(self) -> bool:
+        """Return whether a parameter was hashed, or an array with more values than a mean for each color channel."""
+        arrays = [value for value, _ in self._seen.values() if _may_be_weights(value)]
+        return any(_is_bulk_data(array) or math.prod(array.shape) > 3 for array in arrays)
+
+    def is_affected_by(self, substitute: Substitute) -> bool:
+        return any(_sets_read_ahead(value) or substitute(value) is not value for value, _ in self._seen.values())
+
+    def hash_details(self, model: object, parts: Mapping[str, object]) -> dict[str, dict[str, str]]:
+        """Return the digests of the variables and fields in each part, and in each member that a class inherits."""
+        members = dict(parts)
+        for base in getattr(model, "__mro__", ()):
+            if not _is_library_class(base):
+                self._seen[id(base)] = base, CYCLE  # a method that calls `super` refers to its class
+                members = {name: item for name, item in self._read(base).items() if not name.startswith("__")} | members
+        details = {}
+        for name, member in members.items():
+            if "." not in name and name != "read_ahead":  # a module's layers are detailed enough
+                details[name] = {key: self.hash(item).hex() for key, item in self._iter_details(name, member, set())}
+        return details
+
+    def _iter_details(self, name: str, value: Any, visited: set[object]) -> Iterator[tuple[str, object]]:
+        """Split a function into its code and the variables that it uses, and a config object into its fields."""
+        if isinstance(value, FunctionType | staticmethod):
+            value = inspect.unwrap(value)
+        if isinstance(value, FunctionType) and not is_library_path(value.__code__.co_filename):
+            if value in visited:
+                return
+            visited.add(value)
+            code = value.__code__
+            yield name, (code, value.__defaults__, value.__kwdefaults__)
+            namespace = self._read(value.__globals__)
+            for instruction in iter_instructions(code):
+                if instruction.opname == "LOAD_GLOBAL" and instruction.argval in namespace:
+                    yield from self._iter_details(instruction.argval, namespace[instruction.argval], visited)
+            for variable, cell in zip(code.co_freevars, value.__closure__ or (), strict=True):
+                yield from self._iter_details(variable, self._read(cell).get("value"), visited)
+            return
+        is_users_dataclass = is_dataclass(type(value)) and not extends_our_dataclass(type(value))
+        if isinstance(value, Namespace | SimpleNamespace) or is_users_dataclass:
+            value = getattr(value, "__dict__", value)
+        if isinstance(value, dict) and len(value) <= MAX_NAMED_FIELDS:
+            yield from ((f"{name}.{key}", item) for key, item in self._read(value).items())
+        else:
+            yield name, value
+
     def hash(self, value: Any) -> bytes:
         """Return the SHA-256 digest of a value and, recursively, of everything that it refers to."""
         if self._path_rule is not None and isinstance(value, str | PurePath):
@@ -176,7 +244,7 @@ class _ObjectHasher:
             # `CYCLE` is a placeholder digest for references back to `value`. Storing `value` keeps its ID unique.
             self._seen[id(value)] = value, CYCLE
             digest = hashlib.sha256()
-            for part in self._list_parts(value):
+            for part in self._list_parts(value if self._substitute is None else self._substitute(value)):
                 digest.update(self.hash(part))
             self._seen[id(value)] = value, digest.digest()
         return self._seen[id(value)][1]
@@ -242,6 +310,8 @@ class _ObjectHasher:
             for name, item in self._read(cls).items()
             if not name.startswith("__") or inspect.isfunction(item)
         }
+        if self._substitute is not None and _sets_read_ahead(cls):
+            members.pop("read_ahead", None)
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
             # The digest must not change when a release adds a field to our base class.
             # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.
@@ -250,6 +320,10 @@ class _ObjectHasher:
             members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
             members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
         return [cls.__bases__, sorted(members.items())]
+
+
+def _sets_read_ahead(value: object) -> bool:
+    return isinstance(value, type) and isinstance(vars(value).get("read_ahead"), bool) and not _is_library_class(value)
 
 
 def _may_be_weights(value: object) -> bool:
@@ -263,7 +337,7 @@ def _is_bulk_data(value: object) -> bool:
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
         return isinstance(value, torch.nn.Parameter) or value.numel() * value.element_size() > MAX_REHASHED_BYTES
-    return isinstance(value, np.ndarray) and value.nbytes > MAX_REHASHED_BYTES
+    return isinstance(value, np.ndarray) and value.nbytes > MAX_REHASHED_BYTES and not value.dtype.names
 
 
 def _is_library_class(cls: type) -> bool:

@@ -12,9 +12,9 @@ from typing import Any
 from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
-from ...messages import Hint, Message, Setting, either, join_messages
-from ...outputs.code_versions import get_code_settings, list_equivalent_settings
-from ...outputs.model_signature import list_changed_parts
+from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
+from ...outputs.code_versions import get_code_settings, is_same_code, list_equivalent_settings
+from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
@@ -28,6 +28,8 @@ ASSUME_UNCHANGED_HINT = Hint(
 )
 # The hint names no option, because the folder is `output_path` in a config file but `output` in `convert`.
 CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
+SEED_HINT = "if a layer has random weights, such as an unused head, call torch.manual_seed before building the model"
+RECOMPUTE_HINT = Hint("in any case, recompute once, in another output folder or with {overwrite}", overwrite=True)
 
 
 class SourceMatch(Enum):
@@ -143,18 +145,22 @@ def describe_settings_conflict(
     if old == new:  # a user's model may give other results even with equal settings
         return _describe_other_behavior(stored.provenance, provenance)
     changed_model_parts = _describe_changed_parts(stored.provenance, provenance)
+    hints: list[AnyHint] = [CONFLICT_HINTS]
+    if _has_other_tensors(stored.provenance, provenance):  # these may differ again at every start of the script
+        remedy = "compute them in load_model" if stored.is_from_video_model else "load them from a file"
+        hints = [SEED_HINT, f"if the script computes tensors, such as prompt embeddings, {remedy}", RECOMPUTE_HINT]
     if _are_same_except_for_code(old, new, provenance):
         subject = Message(
             "was extracted with other code or attributes ({})", changed_model_parts or _describe_code(provenance)
         )
         evidence_of_change = _find_objection(stored.provenance, provenance)
         if evidence_of_change:
-            return Message("{}, and {}", subject, evidence_of_change, hints=[CONFLICT_HINTS])
+            return Message("{}, and {}", subject, evidence_of_change, hints=hints)
         return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
     changes = _describe_changed_settings(old, new)
     if changed_model_parts:
         changes.append(changed_model_parts)
-    return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
+    return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
 
 
 def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
@@ -198,9 +204,19 @@ def _find_objection(stored: Provenance, current: Provenance) -> str:
         return f"with other time steps ({time_steps})"
     if not _signatures_agree(stored, current):
         return "the model now gives other results"
-    had_other_tensors = stored.code and current.code and stored.code.tensors != current.code.tensors
+    had_other_extractor = stored.code and current.code and stored.code.checkpoints not in ("", current.code.checkpoints)
     had_checkpoint_for_code = get_code_settings(stored).keys() != get_code_settings(current).keys()
-    return "with other weights" if had_other_tensors or had_checkpoint_for_code else ""
+    if _has_other_tensors(stored, current) or had_other_extractor or had_checkpoint_for_code:
+        return "with other weights"
+    return ""
+
+
+def _has_other_tensors(stored: Provenance, current: Provenance) -> bool:
+    """Return whether the weights differ that a user's module or class holds in memory."""
+    for key, weights in current.weights.items():
+        if not weights.has_file and stored.weights.get(key, weights).sha256 != weights.sha256:
+            return True
+    return stored.code is not None and current.code is not None and stored.code.tensors != current.code.tensors
 
 
 def _describe_other_behavior(stored: Provenance, current: Provenance) -> str | None:
@@ -211,7 +227,7 @@ def _describe_other_behavior(stored: Provenance, current: Provenance) -> str | N
     if _signatures_agree(stored, current):
         return None
     cause = _describe_changed_parts(stored, current) or "it may read other files or variables, or have random weights"
-    return Message("was extracted with a model that gives other results ({})", cause, hints=[CONFLICT_HINTS])
+    return Message("was extracted with a model that gives other results ({})", cause, hints=[SEED_HINT, RECOMPUTE_HINT])
 
 
 def _describe_changed_time_steps(stored: Provenance, current: Provenance) -> str:
@@ -250,9 +266,20 @@ def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
 
 def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
     """Name the files, tensors and attributes in which a user's model differs from the stored model, if known."""
-    if current.code is None:
+    if current.code is None or (is_same_code(stored, current) and _signatures_agree(stored, current)):
         return ""
+    old_python, new_python = (one.versions.get("python", "").rpartition(".")[0] for one in (stored, current))
+    if current.code.details and old_python not in ("", new_python):  # a model file has no details: its text is hashed
+        return f"Python was {old_python} and is {new_python}, so the code cannot be compared"
     names = list_changed_parts(current.code.part_names, _get_part_hashes(current), _get_part_hashes(stored))
+    details = current.code.details
+    if stored.code is not None and stored.code.detail_hashes:
+        names = [name for name in names if name not in details and name != "read_ahead"]
+        for digests in details.values():
+            changed = list_changed_parts(list(digests), hash_parts(digests), stored.code.detail_hashes)
+            names += [name for name in changed if name not in names]
+    else:
+        names = [f"{name} or a value that it uses" if len(details.get(name, ())) > 1 else name for name in names]
     if not names:
         return ""
     more = " and more" if len(names) > MAX_NAMED_SETTINGS else ""

@@ -18,6 +18,7 @@ from ...outputs.code_versions import (
     CodeVersions,
     VersionLink,
     get_code_settings,
+    is_same_code,
     list_untracked_checkpoints,
     list_versions,
 )
@@ -54,8 +55,8 @@ def link_code_versions(
         link = None
         if run.assume_unchanged:
             link = _link_to_saved_outputs(versions.apply(provenance), sink.root)
-        if link is None:  # let later runs recognize the model even if the file paths in it change
-            link = _link_to_other_paths(versions.apply(provenance))
+        if link is None:
+            link = _link_to_equivalents(versions.apply(provenance), sink.root)
         if link is not None:
             versions.links.append(link)
             if not is_dry_run:
@@ -88,15 +89,16 @@ def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink |
     return VersionLink(current.model_label, sorted(versions), counts_as, is_assumed=True)
 
 
-def _link_to_other_paths(current: Provenance) -> VersionLink | None:
-    """Return a link that lets later runs recognize this model even if the file paths in it have changed.
-
-    Returns None if the model contains no paths, or is already linked.
-    """
+def _link_to_equivalents(current: Provenance, root: Location) -> VersionLink | None:
+    """Return a link between the model's equivalent versions, or None if it has none that are not linked yet."""
     versions = list_versions(current)
-    if len(versions) == 1 or current.linked_versions:
+    if len(versions) == 1 or versions <= current.linked_versions:
         return None
-    return VersionLink(current.model_label, sorted(versions), get_code_settings(current), is_assumed=False)
+    counts_as = get_code_settings(current)
+    for output in list_first_outputs(root, get_model_folder(current), 1):
+        if output.stored_metadata is not None and is_same_code(output.metadata.provenance, current):
+            counts_as = get_code_settings(output.metadata.provenance)  # the saved metadata then needs no update
+    return VersionLink(current.model_label, sorted(versions), counts_as, is_assumed=False)
 
 
 def _save_link(versions: CodeVersions, link: VersionLink) -> None:
