@@ -59,6 +59,7 @@ from .pipelines.feature_pipeline import FeaturePipeline
 from .pipelines.incremental_results import find_setting_that_needs_length, iter_pieces
 from .pipelines.passes import PassPlanner
 from .probing.device_check import find_device_fault
+from .probing.probe import FindingsByKey, ProbeContext, get_probe
 from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
@@ -457,13 +458,23 @@ class Extractor:
     @property
     def vf_is_deterministic(self) -> bool:
         """Whether a run may copy outputs between identical videos. A user's model may be random on purpose."""
-        probes = [stream.vf_model_slot.probe for stream in self.streams]
+        probes = [get_probe(stream) for stream in self.streams]
         return all(probe.is_repeatable for probe in probes if probe is not None)
 
     @property
     def vf_output_spec(self) -> OutputSpec:
         """What is known about the outputs without running the model."""
-        return StreamOutputSpec(self)
+        return StreamOutputSpec(
+            feature=self.feature,
+            name=self.name,
+            settings=self.settings,
+            streams=self.streams,
+            audio=self.audio,
+            splits_audio=self.splitting is not None,
+            predicts=self.predicts,
+            create_sampler=self.sampler,
+            create_segmentation=self.create_segmentation,
+        )
 
     def vf_create_pipeline(
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
@@ -674,6 +685,23 @@ def count_test_samples(extractor: Extractor) -> int | None:
         fps = getattr(extractor.settings, "extraction_fps", None) or USUAL_FPS
         return round(extractor.audio_rate / fps)
     return None
+
+
+def create_probe_context(extractor: Extractor) -> ProbeContext:
+    return ProbeContext(
+        feature=extractor.feature,
+        settings=extractor.settings,
+        model_key=model_cache_key(extractor.settings),
+        has_frames=extractor.audio is None,
+        num_samples=count_test_samples(extractor),
+        has_several_streams=len(extractor.streams) > 1,
+        get_host=extractor.vf_get_host,
+    )
+
+
+def collect_findings(extractors: Sequence[Extractor]) -> FindingsByKey:
+    probes = [get_probe(stream) for extractor in extractors for stream in extractor.streams]
+    return {probe.key: probe.findings for probe in probes if probe is not None}
 
 
 def has_local_weights(extractor: Extractor) -> bool:

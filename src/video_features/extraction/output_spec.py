@@ -11,20 +11,20 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from ..media import Frame, MediaSource, Track, iter_samples
+from ..media.timeline.windows import AudioWindow
 from ..results import Features
 from ..results.vectors import SEGMENTING_FEATURES, SHOTS
+from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.shared import is_set
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
+from .probing.probe import get_probe
 from .sampling.base import Sampler
 from .sampling.visual_sampler import VisualSampler
+from .segments.segmentation import Segmentation
 from .stream import UNKNOWN_SHAPE, Stream, check_min_length, count_embeddings, list_outputs
-
-if TYPE_CHECKING:
-    from .extractor import Extractor
 
 # The allowed relative error of a frame rate or count. Headers and re-encoded videos may be off by a few frames.
 HEADER_TOLERANCE = 0.05
@@ -81,9 +81,6 @@ class FirstFrames:
 class OutputSpec(ABC):
     """Describes the outputs of one extractor."""
 
-    def __init__(self, extractor: Extractor) -> None:
-        self._extractor = extractor
-
     @abstractmethod
     def estimate_sampling(self, source: MediaSource, segmenting_outputs: Mapping[str, Features]) -> SamplingEstimate:
         """Estimate from the source's header how many frames or audio samples would be used.
@@ -124,50 +121,59 @@ class OutputSpec(ABC):
         """Whether texts can be embedded in the same space as the outputs."""
 
 
+@dataclass(frozen=True, kw_only=True)
 class StreamOutputSpec(OutputSpec):
-    """Outputs whose keys, shapes and windows are declared by the extractor's streams."""
+    """Outputs whose keys, shapes and windows are declared by the extractor's streams. See `Extractor`."""
+
+    feature: str
+    name: str
+    settings: FeatureSettings
+    streams: Sequence[Stream]
+    audio: AudioWindow | None
+    splits_audio: bool
+    predicts: bool
+    create_sampler: Callable[[MediaSource], Sampler]
+    create_segmentation: Callable[[MediaSource, Features | None], Segmentation | None]
 
     def estimate_sampling(self, source: MediaSource, segmenting_outputs: Mapping[str, Features]) -> SamplingEstimate:
         """Estimate from the source's header how many frames or audio samples would be used.
 
         `segmenting_outputs` has the video's saved `shots` and `speech` outputs, by feature, if there are any.
         """
-        extractor = self._extractor
-        sampler = extractor.sampler(source)
-        segments, _ = get_segmentation_settings(extractor.settings)
+        sampler = self.create_sampler(source)
+        segments, _ = get_segmentation_settings(self.settings)
         segmenter_result = None
         if segments in SEGMENTING_FEATURES:
             segmenter_result = segmenting_outputs.get(SEGMENTING_FEATURES[segments])
-        segmentation = extractor.create_segmentation(source, segmenter_result)
+        segmentation = self.create_segmentation(source, segmenter_result)
         samplers = [sampler]
         if segmentation is not None:
             samplers = [segmentation.create_sampler(segment) for segment in segmentation.segments]
         counts = [segment_sampler.expected_count() for segment_sampler in samplers]
-        saved = segmenting_outputs.get(extractor.feature)  # only if this extractor is `shots` or `speech` itself
+        saved = segmenting_outputs.get(self.feature)  # only if this extractor is `shots` or `speech` itself
         estimate = SamplingEstimate(
             sampler,
             segments=list(zip(samplers, counts, strict=True)),
             num_saved_steps=None if saved is None else len(saved),
-            is_exact=sampler.is_count_exact and extractor.feature != SHOTS and segments is None,
+            is_exact=sampler.is_count_exact and self.feature != SHOTS and segments is None,
         )
-        if extractor.audio is None:
+        if self.audio is None:
             return replace(estimate, num_frames=sum(counts))
-        return replace(estimate, audio_seconds=sum(counts) / extractor.audio.rate)
+        return replace(estimate, audio_seconds=sum(counts) / self.audio.rate)
 
     def predict_shapes(self, estimate: SamplingEstimate, first_frames: FirstFrames) -> Shapes:
         """Return the shape of each output array. Raises MediaError or SettingsError if extraction would fail."""
-        extractor = self._extractor
         sampler = estimate.sampler
         counts = [count for _, count in estimate.segments]  # frames or audio samples per segment
         if sum(counts) == 0:
             sampler.check_start(sampler.track.end_seconds)
         if counts:  # a video without speech has no sentences
-            check_min_length(extractor.name, extractor.streams, sampler, max(counts))
+            check_min_length(self.name, self.streams, sampler, max(counts))
         read_size = partial(first_frames.read_size, sampler)
-        if isinstance(sampler, VisualSampler) and is_set(extractor.settings, "box"):
+        if isinstance(sampler, VisualSampler) and is_set(self.settings, "box"):
             read_size()  # fails if the box does not fit
         num_steps = self._count_steps(estimate)
-        streams = [_fit_to_frames(stream, read_size) for stream in extractor.streams]
+        streams = [_fit_to_frames(stream, read_size) for stream in self.streams]
         # The shape is unknown until the model has run on real inputs.
         if any(stream.embedding_shape == UNKNOWN_SHAPE for stream in streams):
             return {}
@@ -176,20 +182,19 @@ class StreamOutputSpec(OutputSpec):
     def _count_steps(self, estimate: SamplingEstimate) -> int:
         if estimate.num_saved_steps is not None:
             return estimate.num_saved_steps
-        streams = self._extractor.streams
+        streams = self.streams
         steps_per_segment = [count_embeddings(streams, sampler, count) for sampler, count in estimate.segments]
-        _, reduction = get_segmentation_settings(self._extractor.settings)
+        _, reduction = get_segmentation_settings(self.settings)
         if reduction:  # each segment is pooled into one embedding
             return sum(1 for num_steps in steps_per_segment if num_steps)
         return sum(steps_per_segment)
 
     def count_crops(self, needed_keys: Sequence[str]) -> dict[str, int]:
-        return {output.key: output.crops for output in list_outputs(self._extractor.streams)}
+        return {output.key: output.crops for output in list_outputs(self.streams)}
 
     def find_mismatch(self, stored: Features, open_source: SourceOpener) -> str | None:
         """Describe how stored arrays differ from this run's in keys, shapes, frame rate or length, or return None."""
-        extractor = self._extractor
-        for output in list_outputs(extractor.streams):
+        for output in list_outputs(self.streams):
             if output.key not in stored.values:
                 return f"there is no {output.key}"
             shape = stored.shapes[output.key][1:]
@@ -197,10 +202,10 @@ class StreamOutputSpec(OutputSpec):
             if not callable(output.output_shape) and shape != output.output_shape:
                 return f"the embeddings of {output.key} have shape {shape}, and this run gives {output.output_shape}"
         with open_source() as source:
-            sampler = extractor.sampler(source)
+            sampler = self.create_sampler(source)
             fps = float(sampler.fps)
-            expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
-        tolerance = REQUESTED_FPS_TOLERANCE if getattr(extractor.settings, "extraction_fps", None) else HEADER_TOLERANCE
+            expected = count_embeddings(self.streams, sampler, sampler.expected_count())
+        tolerance = REQUESTED_FPS_TOLERANCE if getattr(self.settings, "extraction_fps", None) else HEADER_TOLERANCE
         if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
             return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"
         if abs(len(stored) - expected) > max(1, HEADER_TOLERANCE * expected):
@@ -208,35 +213,37 @@ class StreamOutputSpec(OutputSpec):
         return None
 
     def explain_need_for_metadata(self) -> str | None:
-        return "they have no predictions" if self._extractor.predicts else None
+        return "they have no predictions" if self.predicts else None
 
     def choose_test_seconds(self, source_fps: float) -> float:
-        extractor = self._extractor
-        if extractor.splitting is not None:
+        if self.splits_audio:
             return SPLIT_AUDIO_SECONDS
-        if extractor.audio is not None:
-            return extractor.audio.size / extractor.audio.rate + ENCODER_DELAY_SECONDS
-        num_frames = max(stream.frames_per_embedding for stream in extractor.streams)
-        fps = getattr(extractor.settings, "extraction_fps", None) or source_fps
+        if self.audio is not None:
+            return self.audio.size / self.audio.rate + ENCODER_DELAY_SECONDS
+        num_frames = max(stream.frames_per_embedding for stream in self.streams)
+        fps = getattr(self.settings, "extraction_fps", None) or source_fps
         return (num_frames + 1) / fps
 
     def get_device_tolerances(self) -> dict[str, float]:
         tolerances = {}
-        for stream in self._extractor.streams:
+        for stream in self.streams:
             uses_flow = any(link.is_frame_sized for link in stream.chain())
             tolerances[stream.key] = FLOW_TOLERANCE if uses_flow else TOLERANCE
         return tolerances
 
     @property
     def has_text_encoder(self) -> bool:
-        return self._extractor.streams[0].load_text_encoder is not None
+        return self.streams[0].load_text_encoder is not None
 
 
+@dataclass(frozen=True)
 class UndeclaredOutputSpec(OutputSpec):
     """The outputs of a `VideoModel`. Only running its code reveals the frames, keys and shapes."""
 
+    create_sampler: Callable[[MediaSource], Sampler]
+
     def estimate_sampling(self, source: MediaSource, segmenting_outputs: Mapping[str, Features]) -> SamplingEstimate:
-        sampler = self._extractor.sampler(source)
+        sampler = self.create_sampler(source)
         sampler.check_start(sampler.track.end_seconds)
         return SamplingEstimate(sampler)
 
@@ -264,7 +271,7 @@ class UndeclaredOutputSpec(OutputSpec):
 
 
 def _fit_to_frames(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> Stream:
-    probe = stream.vf_model_slot.probe
+    probe = get_probe(stream)
     return stream if probe is None else probe.fit_to_frames(stream, frame_size)
 
 

@@ -33,8 +33,7 @@ if TYPE_CHECKING:
     from torch import nn
     from typing_extensions import Unpack
 
-    from .inference.model_host import ModelHost
-    from .probing.probe import ModelProbe
+    from ..runtimes.model_runner import ModelRunner
 
 # Computing an embedding takes about this many times the memory of its preprocessed frames. This covers the frames,
 # their stacked copy, and the activations of the first layers.
@@ -78,18 +77,32 @@ class Chain(Protocol):
     def cancel(self) -> None: ...
 
 
+class StreamProbe(Protocol):
+    """What running a stream needs from the probe of its model. `ModelProbe` implements and documents it."""
+
+    @property
+    def is_deferred(self) -> bool: ...
+    @property
+    def needs_plain_pytorch(self) -> bool: ...
+    def has_measured(self, item_shape: tuple[int, ...]) -> bool: ...
+    def fit_to_items(self, stream: Stream, item_shape: tuple[int, ...]) -> Stream: ...
+    def run_batch(
+        self, runner: ModelRunner, item_shape: tuple[int, ...], inputs: Sequence[Array | list[Array]], size: int
+    ) -> tuple[Array, Array | None]: ...
+
+
 class ModelSlot:
     """The state of a stream's model, which the stream shares with its `changed` copies.
 
     Attributes:
-        host: The weights and the loaded model. Set by `get_model_host` on first use, or by `ModelHost.lend`.
+        host: The weights and the loaded model. A stream only keeps them alive; `get_model_host` gives access.
         probe: What the model does on test inputs. Set by `ModelProbe.attach`, if the model needs probing.
         is_custom: Whether the model comes from the user's file, class or module. Set by `tie_to_code`.
         signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
     """
 
-    host: ModelHost | None = None
-    probe: ModelProbe[Any] | None = None
+    host: object = None
+    probe: StreamProbe | None = None
     is_custom: bool = False
     signature: ModelSignature | None = None
 

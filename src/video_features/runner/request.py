@@ -170,7 +170,8 @@ class Request:
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
-        from ..extraction.probing.probe import collect_findings, probe_options  # keeps --help fast
+        from ..extraction.extractor import collect_findings  # keeps --help fast
+        from ..extraction.probing.probe import probe_options
         from ..models.loading import build_extractors
 
         run = self.run

@@ -278,7 +278,9 @@ class VideoProcessor:
         for group in planner.iter_segmented_groups():
             self._read_segments(video, planner, group)
 
-    def _read_segments(self, video: VideoInProgress, planner: PassPlanner, group: SegmentedGroup) -> None:
+    def _read_segments(
+        self, video: VideoInProgress, planner: PassPlanner[Extractor], group: SegmentedGroup[Extractor]
+    ) -> None:
         """Save the video's shots or sentences, and read the video for the extractors that need them."""
         self.batches.flush_all()
         # The next line writes an output, so first check that the video file has not changed.

@@ -240,7 +240,7 @@ class ModelHost:
 def get_model_host(stream: Stream) -> ModelHost:
     """Return the `ModelHost` of a stream and its `changed` copies. It is created on first use."""
     slot = stream.vf_model_slot
-    if slot.host is None:
+    if not isinstance(slot.host, ModelHost):
         slot.host = ModelHost(stream)
     return slot.host
 

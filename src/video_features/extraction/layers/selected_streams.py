@@ -13,23 +13,17 @@ from ..._utils.logs import PACKAGE
 from ...errors import SettingsError
 from ...messages import LOGGED_BY_PARENT, Message
 from ...runtimes.base import Array
-from ..extractor import Extractor
+from ..extractor import Extractor, create_probe_context
 from ..predictions.zero_shot import to_unit_length
-from ..probing.probe import BatchFactory, ModelProbe
-from ..probing.probe_result import Shape
+from ..probing.probe import ModelProbe, ProbeContext
+from ..probing.probe_result import BatchFactory, Shape
 from ..stream import Stream, normalize_embeddings, split_outputs
-from .selection import OutputSelection, TracedOutputs
+from .selection import RESERVED_KEYS, OutputSelection, TracedOutputs
 
 if TYPE_CHECKING:
     from torch import nn
 
 log = logging.getLogger(__name__)
-
-# The other arrays and columns that the output formats store beside the features.
-RESERVED_KEYS = (
-    *("fps", "timestamps_ms", "end_timestamps_ms", "start_seconds", "end_seconds", "padded_frames", "texts", "shots"),
-    *("video", "feature", "model", "index", "fingerprint", "source", "values"),
-)
 
 
 def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
@@ -60,7 +54,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         raise SettingsError(cause, hints=["remove this setting"])
     if stream.steps is not None:  # the model returns several time steps per window
         selection = selection.for_time_steps(stream.model)
-    probe = SelectionProbe(extractor, stream, selection, device)
+    probe = SelectionProbe(create_probe_context(extractor), stream, selection, device)
     selected = probe.attach().changed(
         build_model=probe.build_reader,
         postprocess=probe.postprocess,
@@ -74,11 +68,11 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
 class SelectionProbe(ModelProbe[TracedOutputs]):
     """Finds the tensors that `pool`, `layers` or `modules` select, and probes a wrapped model that returns them."""
 
-    def __init__(self, extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> None:
-        super().__init__(extractor, stream, device)
+    def __init__(self, context: ProbeContext, stream: Stream, selection: OutputSelection, device: str | None) -> None:
+        super().__init__(context, stream, device)
         self._selection = selection
-        self._key_prefix = f"{stream.key}_" if len(extractor.streams) > 1 else ""
-        has_built_in_settings = type(extractor.settings).__module__.startswith(f"{PACKAGE}.models.")
+        self._key_prefix = f"{stream.key}_" if context.has_several_streams else ""
+        has_built_in_settings = type(context.settings).__module__.startswith(f"{PACKAGE}.models.")
         self._is_built_in = has_built_in_settings and not stream.vf_model_slot.is_custom
         self._is_attached = False
         self._reported_topics: set[str] = set()

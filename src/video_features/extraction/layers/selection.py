@@ -10,6 +10,12 @@ from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message, Setting, either, to_message
 from ...settings.shared import Group, is_shared, list_settings
 
+# The other arrays and columns that the output formats store beside the features.
+RESERVED_KEYS = (
+    *("fps", "timestamps_ms", "end_timestamps_ms", "start_seconds", "end_seconds", "padded_frames", "texts", "shots"),
+    *("video", "feature", "model", "index", "fingerprint", "source", "values"),
+)
+
 
 @dataclass(frozen=True, kw_only=True)
 class ModelStructure:

@@ -21,8 +21,7 @@ from ...errors import SettingsError, format_exception, short_repr
 from ...messages import Hint, Message
 from .final_pooling import CallCounter, FeatureMap, PoolingFinder
 from .positions import PositionTracker
-from .selected_streams import RESERVED_KEYS
-from .selection import GuessedMap, ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
+from .selection import RESERVED_KEYS, GuessedMap, ModelStructure, OutputSelection, Tap, TokenLayout, TracedOutputs
 from .token_pooling import capture_tensors, changing_passes_error, describe_input_size, get_first_tensor
 
 log = logging.getLogger(__name__)

@@ -314,8 +314,7 @@ class FeaturePipeline(Pipeline):
             return
         is_first_embedding = not self._spans[key] and not self._num_taken
         if is_first_embedding:
-            is_input_size_measured = probe.find_result(self._item_shapes[key]) is not None
-            if is_input_size_measured:
+            if probe.has_measured(self._item_shapes[key]):
                 stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
             self._create_buffers(stream)
         if embedding.value.shape != stream.output_shape:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Generic, Protocol, TypeVar
 
 from ...media import MediaSource
 from ...media.audio.shared_pass import SharedPasses
@@ -23,13 +23,23 @@ from ..segments.shot_follower import ShotFollower
 from .base import Pipeline
 from .feature_pipeline import FeaturePipeline, feed_pipelines
 
-if TYPE_CHECKING:
-    from ..extractor import Extractor
-
 # The key of the first pass. Later passes are keyed by the feature that supplies their segments, such as "shots".
 FIRST_PASS = ""
 
-PipelineFactory = Callable[["Extractor", Features | ShotFollower | None], Pipeline | None]
+
+class PlannedExtractor(Protocol):
+    """What decides the pass of an extractor. See `Extractor`."""
+
+    name: str
+    feature: str
+
+    @property
+    def segmenter(self) -> PlannedExtractor | None: ...
+    def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool: ...
+
+
+ExtractorT = TypeVar("ExtractorT", bound=PlannedExtractor)
+PipelineFactory = Callable[[ExtractorT, Features | ShotFollower | None], Pipeline | None]
 
 
 @dataclass
@@ -45,24 +55,25 @@ class DecodingPass:
     read_seconds: float = 0.0
 
 
-class SegmentedGroup(NamedTuple):
+@dataclass(frozen=True)
+class SegmentedGroup(Generic[ExtractorT]):
     """The extractors that take their segments from the same segmenter."""
 
     segments: str  # the value of the setting `segments`: "shots" or "sentences"
-    segmenter: Extractor
-    extractors: list[Extractor]
+    segmenter: PlannedExtractor
+    extractors: list[ExtractorT]
 
 
-def group_by_pass(extractors: Sequence[Extractor]) -> dict[str, list[Extractor]]:
+def group_by_pass(extractors: Sequence[ExtractorT]) -> dict[str, list[ExtractorT]]:
     """Group extractors by the feature that supplies their segments. All other extractors have the key FIRST_PASS."""
-    groups: dict[str, list[Extractor]] = {}
+    groups: dict[str, list[ExtractorT]] = {}
     for extractor in extractors:
         key = FIRST_PASS if extractor.segmenter is None else extractor.segmenter.feature
         groups.setdefault(key, []).append(extractor)
     return groups
 
 
-class PassPlanner:
+class PassPlanner(Generic[ExtractorT]):
     """Reads a source for several extractors, in as few passes as possible.
 
     Call `read_first_pass`. Then, for each group from `iter_segmented_groups`, call `read_segments` with the result of
@@ -82,8 +93,8 @@ class PassPlanner:
     def __init__(
         self,
         source: MediaSource,
-        extractors: Sequence[Extractor],
-        create_pipeline: PipelineFactory,
+        extractors: Sequence[ExtractorT],
+        create_pipeline: PipelineFactory[ExtractorT],
         on_progress: Callable[[str, float], object] = lambda key, seconds: None,
         audio_passes: SharedPasses | None = None,
     ) -> None:
@@ -104,7 +115,7 @@ class PassPlanner:
         """Run the first decoding pass. Raises MediaError if the source cannot be read."""
         self._read(FIRST_PASS, self._first_pipelines)
 
-    def iter_segmented_groups(self) -> Iterator[SegmentedGroup]:
+    def iter_segmented_groups(self) -> Iterator[SegmentedGroup[ExtractorT]]:
         """Yield the extractors grouped by segmenter. Shots come first, as `speech` may be segmented by shots."""
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature in self._groups:
@@ -112,7 +123,7 @@ class PassPlanner:
                 assert extractors[0].segmenter is not None
                 yield SegmentedGroup(segments, extractors[0].segmenter, extractors)
 
-    def read_segments(self, group: SegmentedGroup, segmenter_result: Features | None) -> None:
+    def read_segments(self, group: SegmentedGroup[ExtractorT], segmenter_result: Features | None) -> None:
         """Finish reading the source for a group of extractors, now that their shots or sentences are known."""
         key = group.segmenter.feature
         if key == SHOTS and self._follower.pipelines:

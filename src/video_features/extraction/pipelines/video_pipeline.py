@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ..._utils.logs import log_traceback
 from ...errors import iter_causes
@@ -16,16 +16,15 @@ from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, Track
 from ...media.timeline.segments import Segment
 from ...media.video_reader import VideoReader
-from ...outputs.provenance import OWN_CODE_RUNTIME
+from ...outputs.provenance import OWN_CODE_RUNTIME, Provenance
 from ...results import Features
 from ...runtimes.devices import is_out_of_memory
+from ...settings.video_model_settings import VideoModelSettings
 from ..segments.segmentation import Segmentation
 from ..whole_video.computed_steps import ComputedSteps
-from .base import Pipeline, PipelineContext, PositionCallback
+from .base import Pipeline, PositionCallback
+from .compute_thread import ComputeThread
 from .result_builder import ResultBuilder
-
-if TYPE_CHECKING:
-    from ..whole_video.video_extractor import VideoExtractor
 
 log = logging.getLogger(__name__)
 
@@ -35,25 +34,45 @@ MAX_PARTS_PER_OBJECT = 100
 MAX_PARTS_PER_LEVEL = 1000
 
 
+class VideoModelCaller(Protocol):
+    """Calls the methods of a loaded `VideoModel`. `VideoExtractor` implements and documents it."""
+
+    name: str
+    feature: str
+    settings: VideoModelSettings
+    warned_topics: set[str]
+
+    @property
+    def reads_ahead(self) -> bool: ...
+    def create_reader(
+        self, source: MediaSource, segment: Segment, columns: RowColumns, on_sample: Callable[[Track, object], object]
+    ) -> VideoReader: ...
+    def call_read(self, video: VideoReader, location: str) -> object: ...
+    def call_compute(self, inputs: object, location: str) -> object: ...
+    def provenance(self) -> Provenance: ...
+
+
 class VideoPipeline(Pipeline):
     """Calls a `VideoModel`'s `read` and `compute` once for the source, or once for each of its segments."""
 
     def __init__(
         self,
-        extractor: VideoExtractor,
+        extractor: VideoModelCaller,
         source: MediaSource,
-        context: PipelineContext,
+        track: Track,
+        columns: RowColumns,
         segmentation: Segmentation | None,
+        thread: ComputeThread | None,
     ) -> None:
         """Prepare to run a user's `VideoModel`, whose `read` and `compute` are called once per segment of `source`."""
         self._extractor = extractor
         self._source = source
-        self._columns = RowColumns(context.cells, has_segment_table=extractor.table is not None)
-        self._thread = context.compute_thread
+        self._columns = columns
+        self._thread = thread
         self._segmentation = segmentation
         # Without a segmentation, the only segment is the source's time range, or else the entire video.
         self._segments = [source.segment or Segment()] if segmentation is None else segmentation.segments
-        self._tracks = [extractor.track(source)]
+        self._tracks = [track]
         self._builder = ResultBuilder(source, segmentation)
         self._results: list[Future[ComputedSteps | Exception]] = []  # one per segment
         self._is_streamed = False  # `compute` reads the frames, and so needs the open video

@@ -14,7 +14,6 @@ from ...errors import InputRejectedError, MediaError, SettingsError, VideoFeatur
 from ...media import RGB
 from ...messages import to_message
 from ...runtimes.base import Array
-from ..extractor import Extractor, count_test_samples
 from ..inference.batching import collate_crop
 from ..stream import Stream
 from .device_check import make_test_item
@@ -28,11 +27,13 @@ NUM_ITEMS = 2 * ITEMS_PER_INPUT
 class GeneratedInputs:
     """Generates preprocessed items and model inputs for a stream, from frames of one size."""
 
-    def __init__(self, extractor: Extractor, stream: Stream, frame_size: tuple[int, int]) -> None:
+    def __init__(
+        self, stream: Stream, frame_size: tuple[int, int], *, has_frames: bool, num_samples: int | None
+    ) -> None:
         self._stream = stream
         self._frame_size = frame_size
-        self._has_frames = extractor.audio is None
-        self._num_samples = count_test_samples(extractor)
+        self._has_frames = has_frames
+        self._num_samples = num_samples
 
     def make_item(self, index: int) -> Array:
         """Return a preprocessed test item. Raises InputRejectedError if the transform fails."""

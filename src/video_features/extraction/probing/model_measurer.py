@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic
+from typing import Any, Generic, Protocol
 
 import numpy as np
 from torch import nn
@@ -21,7 +21,9 @@ from ...runtimes.devices import CPU, Device
 from ...runtimes.model_runner import ModelRunner
 from ...runtimes.pytorch import TorchRuntime
 from ..inference.model_host import ModelHost
+from ..stream import Stream
 from .batch_check import TOLERANCES, is_close
+from .generated_inputs import GeneratedInputs
 from .probe_passes import (
     CpuOnly,
     PrecisionRecorder,
@@ -31,10 +33,7 @@ from .probe_passes import (
     fork_random_states,
     probing_on,
 )
-from .probe_result import Details, ProbeResult
-
-if TYPE_CHECKING:
-    from .probe import ModelProbe
+from .probe_result import BatchFactory, Details, ProbeResult
 
 log = logging.getLogger(__name__)
 
@@ -42,10 +41,27 @@ NUM_SAMPLED_VALUES = 16
 CLIP_AXES = 4  # (C, T, H, W)
 
 
+class MeasuredProbe(Protocol[Details]):
+    """The inputs, outputs and device of the test passes. `ModelProbe` implements and documents it."""
+
+    stream: Stream
+
+    @property
+    def generated_inputs(self) -> GeneratedInputs: ...
+    @property
+    def is_deferred(self) -> bool: ...
+    @property
+    def test_result(self) -> ProbeResult[Details]: ...
+    def choose_device(self) -> Device: ...
+    def prepare_model(self, model: nn.Module, make_batch: BatchFactory) -> tuple[nn.Module, Details]: ...
+    def split_features(self, features: Array, details: Details) -> list[Array]: ...
+    def outputs_agree(self, details: Details, tolerance: float, actual: Array, expected: Array) -> bool: ...
+
+
 class ModelMeasurer(Generic[Details]):
     """Runs a model on test inputs, without ever holding two copies on a GPU. For `only_plans`, see `ProbeOptions`."""
 
-    def __init__(self, probe: ModelProbe[Details], host: ModelHost, *, only_plans: bool) -> None:
+    def __init__(self, probe: MeasuredProbe[Details], host: ModelHost, *, only_plans: bool) -> None:
         self._probe = probe
         self._stream = probe.stream
         self._host = host

@@ -38,14 +38,15 @@ from ...runtimes.base import Array
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.forward_lock import exclusive_forward
 from ...runtimes.model_runner import ModelRunner
+from ...settings import FeatureSettings
 from ...storage.caches.disk_cache import disk_cached
-from ..extractor import Extractor, model_cache_key
+from ..inference.model_host import ModelHost
 from ..preprocessing.image_transform import ImageTransform
 from ..stream import UNKNOWN_SHAPE, Stream
 from .batch_check import TOLERANCES, BatchCheck, Outputs, is_close, run_one_by_one
 from .device_check import FRAME_HEIGHT, FRAME_WIDTH
 from .generated_inputs import GeneratedInputs, preprocess_or_explain
-from .probe_result import Details, ProbeFindings, ProbeResult, Shape
+from .probe_result import BatchFactory, Details, ProbeFindings, ProbeResult, Shape
 
 if TYPE_CHECKING:
     from torch import nn
@@ -54,7 +55,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-BatchFactory = Callable[..., Any]  # maps indices of test inputs to a new batch on the device
 FindingsByKey = Mapping[str, ProbeFindings[Any]]  # by `ModelProbe.key`
 
 # Tried in order, before any video is open. A model whose transform keeps the aspect ratio may reject some sizes.
@@ -92,9 +92,29 @@ def probe_options(**changes: Any) -> Iterator[None]:
         _options.reset(token)
 
 
-def collect_findings(extractors: Sequence[Extractor]) -> FindingsByKey:
-    probes = [stream.vf_model_slot.probe for extractor in extractors for stream in extractor.streams]
-    return {probe.key: probe.findings for probe in probes if probe is not None}
+@dataclass(frozen=True, kw_only=True)
+class ProbeContext:
+    """What a probe needs to know about the extractor of its stream.
+
+    Attributes:
+        model_key: See `model_cache_key`.
+        num_samples: The number of audio samples in a generated item, or None for a model without audio.
+    """
+
+    feature: str
+    settings: FeatureSettings
+    model_key: str
+    has_frames: bool
+    num_samples: int | None
+    has_several_streams: bool
+    get_host: Callable[[Stream], ModelHost]
+
+
+def get_probe(stream: Stream) -> ModelProbe[Any] | None:
+    """Return the probe that is attached to a stream and its `changed` copies, if its model needs probing."""
+    probe = stream.vf_model_slot.probe
+    assert probe is None or isinstance(probe, ModelProbe)
+    return probe
 
 
 class ModelProbe(ABC, Generic[Details]):
@@ -110,18 +130,18 @@ class ModelProbe(ABC, Generic[Details]):
         has_asked_worker: Whether the findings come from a worker process.
     """
 
-    def __init__(self, extractor: Extractor, stream: Stream, device: str | None) -> None:
+    def __init__(self, context: ProbeContext, stream: Stream, device: str | None) -> None:
         self.stream = stream
-        self._extractor = extractor
-        self._host = extractor.vf_get_host(stream)
-        self._model_key = self._host.describe_model(model_cache_key(extractor.settings)).key
+        self._context = context
+        self._host = context.get_host(stream)
+        self._model_key = self._host.describe_model(context.model_key).key
         self._device_name = device
         self._options = _options.get(ProbeOptions())
         self._batch_check = BatchCheck(self._warn_about_batches)
         self._unprobed_shapes: set[Shape] = set()
         # `key` identifies this probe's findings when they are passed to another extractor or process.
-        names = [extractor.feature, stream.key, stream.model, self._host.local_weights.sha256]
-        self.key = json.dumps([*names, get_recorded_settings(extractor.settings)], default=str)
+        names = [context.feature, stream.key, stream.model, self._host.local_weights.sha256]
+        self.key = json.dumps([*names, get_recorded_settings(context.settings)], default=str)
         self.findings: ProbeFindings[Details] = ProbeFindings()
         self.has_asked_worker = False
 
@@ -149,8 +169,7 @@ class ModelProbe(ABC, Generic[Details]):
         # Any preprocessing other than our own transform may fail on real inputs too, so wrap it to explain its errors.
         if isinstance(stream.preprocess, ImageTransform):
             return stream
-        has_frames = self._extractor.audio is None
-        return stream.changed(preprocess=partial(preprocess_or_explain, stream, has_frames=has_frames))
+        return stream.changed(preprocess=partial(preprocess_or_explain, stream, has_frames=self._context.has_frames))
 
     @property
     def is_deferred(self) -> bool:
@@ -174,7 +193,7 @@ class ModelProbe(ABC, Generic[Details]):
         """Whether the stream's shapes are known to hold for all videos."""
         if self.is_deferred:
             return self.has_declared_shape
-        if self._extractor.audio is not None:
+        if not self._context.has_frames:
             return True
         transform = self.stream.preprocess
         return isinstance(transform, ImageTransform) and bool(transform.output_size)
@@ -235,7 +254,7 @@ class ModelProbe(ABC, Generic[Details]):
 
     def choose_device(self) -> Device:
         """Return the device on which this process may run the model."""
-        host = self._extractor.vf_get_host(self.stream)
+        host = self._context.get_host(self.stream)
         if hasattr(host, "runner"):
             return host.runner.device
         return CPU if self._options.avoids_gpu else self._get_requested_device()
@@ -255,9 +274,12 @@ class ModelProbe(ABC, Generic[Details]):
     def find_result(self, item_shape: Shape) -> ProbeResult[Details] | None:
         """Return the result for preprocessed items of this shape, if the model has been probed at that size."""
         # One result serves all audio lengths, since the last window of each file may have a different length.
-        if self._extractor.audio is not None and self.findings.results:
+        if not self._context.has_frames and self.findings.results:
             return self.test_result
         return self.findings.results.get(item_shape)
+
+    def has_measured(self, item_shape: Shape) -> bool:
+        return self.find_result(item_shape) is not None
 
     def run(self, item_shape: Shape) -> ProbeResult[Details]:
         """Return the probe's result for inputs of this shape, running the model if needed. Raises SettingsError."""
@@ -276,7 +298,7 @@ class ModelProbe(ABC, Generic[Details]):
         """Return the stream with the output shapes that result from a video's frame size."""
         if self.has_fixed_size or self.is_deferred:
             return stream
-        item = GeneratedInputs(self._extractor, self.stream, get_frame_size()).make_item(0)
+        item = self._generate_inputs(get_frame_size()).make_item(0)
         return self.fit_to_items(stream, item.shape)
 
     def _add_result(self, item_shape: Shape, result: ProbeResult[Details]) -> ProbeResult[Details]:
@@ -297,7 +319,7 @@ class ModelProbe(ABC, Generic[Details]):
             ]
             self.warn_once(to_message(cause, hints=hints))
         if not result.is_batch_independent:
-            wants_batches = (self._extractor.settings.batch_size or 1) > 1 or self.choose_device() != CPU
+            wants_batches = (self._context.settings.batch_size or 1) > 1 or self.choose_device() != CPU
             if wants_batches:
                 self._warn_about_batches()
 
@@ -313,7 +335,11 @@ class ModelProbe(ABC, Generic[Details]):
 
     @property
     def generated_inputs(self) -> GeneratedInputs:
-        return GeneratedInputs(self._extractor, self.stream, self.findings.frame_size)
+        return self._generate_inputs(self.findings.frame_size)
+
+    def _generate_inputs(self, frame_size: tuple[int, int]) -> GeneratedInputs:
+        context = self._context
+        return GeneratedInputs(self.stream, frame_size, has_frames=context.has_frames, num_samples=context.num_samples)
 
     def _try_test_sizes(self) -> None:
         """Probe with each test frame size until the model accepts one. If none works, wait for real inputs."""
@@ -432,7 +458,7 @@ class ModelProbe(ABC, Generic[Details]):
         return self._batch_check.run(runner, partial(self.outputs_agree, result.details, tolerance), inputs, size)
 
     def _needs_probing(self, item_shape: Shape) -> bool:
-        if self.find_result(item_shape) is not None or item_shape in self._unprobed_shapes:
+        if self.has_measured(item_shape) or item_shape in self._unprobed_shapes:
             return False
         return not self.findings.results or self.has_layout_per_size
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 Shape = tuple[int, ...]
+BatchFactory = Callable[..., Any]  # maps indices of test inputs to a new batch on the device
 # The dataclass in which a subclass of `ModelProbe` describes the outputs: `PackedLayout` or `TracedOutputs`.
 Details = TypeVar("Details")
 

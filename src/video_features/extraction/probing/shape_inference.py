@@ -13,11 +13,11 @@ from ...errors import SettingsError
 from ...runtimes.base import Array
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ..extractor import Extractor, has_local_weights
-from ..layers.selected_streams import RESERVED_KEYS
+from ..extractor import Extractor, create_probe_context, has_local_weights
+from ..layers.selection import RESERVED_KEYS
 from ..stream import UNKNOWN_SHAPE, Stream
-from .probe import BatchFactory, ModelProbe
-from .probe_result import PackedLayout, ProbeResult, Shape
+from .probe import ModelProbe
+from .probe_result import BatchFactory, PackedLayout, ProbeResult, Shape
 
 if TYPE_CHECKING:
     from torch import nn
@@ -41,7 +41,7 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
         elif stream.embedding_shape == UNKNOWN_SHAPE:
             if not _has_one_pass_per_embedding(stream):
                 raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
-            streams.append(_OutputProbe(extractor, stream, device).attach())
+            streams.append(_OutputProbe(create_probe_context(extractor), stream, device).attach())
         elif model_slot.is_custom and (not is_dry_run or has_local_weights(extractor)):
             streams.append(_probe_declared(extractor, stream, device))
         else:
@@ -56,7 +56,7 @@ def _has_one_pass_per_embedding(stream: Stream) -> bool:
 def _probe_declared(extractor: Extractor, stream: Stream, device: str | None) -> Stream:
     if stream.is_frame_sized or not _has_one_pass_per_embedding(stream):
         return stream
-    return _OutputProbe(extractor, stream, device).attach()
+    return _OutputProbe(create_probe_context(extractor), stream, device).attach()
 
 
 class _OutputProbe(ModelProbe[PackedLayout]):
@@ -123,9 +123,9 @@ class _OutputProbe(ModelProbe[PackedLayout]):
     def _to_key(self, name: str) -> str:
         if not name:
             return self.stream.key
-        return f"{self.stream.key}_{name}" if len(self._extractor.streams) > 1 else name
+        return f"{self.stream.key}_{name}" if self._context.has_several_streams else name
 
     def _takes_means(self) -> bool:
-        settings = self._extractor.settings
+        settings = self._context.settings
         _, reduction = get_segmentation_settings(settings)
         return SamplingChoices.from_settings(settings).has_steps or reduction == "mean"

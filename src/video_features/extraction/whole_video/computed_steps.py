@@ -15,7 +15,7 @@ from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, to_message
 from ...results import SCALE_SUFFIX, TEXTS_KEY, quantize_int8
 from ...runtimes.base import Array
-from ..layers.selected_streams import RESERVED_KEYS
+from ..layers.selection import RESERVED_KEYS
 
 TIME_KEYS = ("start_seconds", "end_seconds")
 TEXT_LENGTH_KEY = "text_length"  # every output needs an array, so a result with only texts gets their lengths

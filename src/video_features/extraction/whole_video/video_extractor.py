@@ -135,12 +135,14 @@ class VideoExtractor(Extractor):
 
     @property
     def vf_output_spec(self) -> OutputSpec:
-        return UndeclaredOutputSpec(self)
+        return UndeclaredOutputSpec(self.sampler)
 
     def vf_create_pipeline(
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> Pipeline:
-        return VideoPipeline(self, source, context, self.create_segmentation(source, shots))
+        segmentation = self.create_segmentation(source, shots)
+        columns = RowColumns(context.cells, has_segment_table=self.table is not None)
+        return VideoPipeline(self, source, self.track(source), columns, segmentation, context.compute_thread)
 
     def vf_find_need_for_length(self) -> str:
         return self.name  # `read` may ask for any frame

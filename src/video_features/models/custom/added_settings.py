@@ -12,6 +12,7 @@ import numpy as np
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream
 from ...extraction.predictions.zero_shot import to_unit_length
+from ...extraction.probing.probe import get_probe
 from ...extraction.stream import is_unit_length, list_outputs, split_outputs
 from ...messages import Hint, Message
 from ...runtimes.base import Array
@@ -94,8 +95,8 @@ def _with_unit_length(stream: Stream) -> Stream:
 
 def _normalize(stream: Stream, features: Array, item_shape: tuple[int, ...]) -> Array:
     embeddings = stream.postprocess(features, item_shape)
-    probe = stream.vf_model_slot.probe
-    if probe is not None and probe.find_result(tuple(item_shape)) is not None and probe.has_layout_per_size:
+    probe = get_probe(stream)
+    if probe is not None and probe.has_measured(tuple(item_shape)) and probe.has_layout_per_size:
         stream = probe.fit_to_items(stream, tuple(item_shape))
     if not stream.vf_parts:
         return to_unit_length(embeddings)

@@ -124,7 +124,7 @@ def _check_name(name: object, model: str) -> None:
     The name is used as a folder name and as an array's key. It must not be the name of a built-in model, because a
     search would then embed its queries with that built-in model.
     """
-    from ...extraction.layers.selected_streams import RESERVED_KEYS  # keeps --help fast
+    from ...extraction.layers.selection import RESERVED_KEYS  # keeps --help fast
 
     if not isinstance(name, str) or not re.fullmatch(r"\w[\w-]*", name):
         found = f", got {short_repr(name)}" if name else ""

@@ -16,6 +16,7 @@ from pathlib import Path
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream, Window
 from ...extraction.inference.model_host import WeightsInMemory
+from ...extraction.probing.probe import get_probe
 from ...messages import to_message
 from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
@@ -145,10 +146,11 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
     identity = feature.identity
     for stream in extractor.streams:
         slot = stream.vf_model_slot
-        if slot.probe is None or slot.probe.is_deferred:  # the model has no results on test inputs
+        probe = get_probe(stream)
+        if probe is None or probe.is_deferred:  # the model has no results on test inputs
             continue
         slot.signature = replace(
-            slot.probe.create_signature(),
+            probe.create_signature(),
             constants=identity.constants,
             part_hashes=hash_parts(identity.parts),
             part_names=tuple(identity.parts),
@@ -170,7 +172,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         if isinstance(stream.weights, WeightsInMemory):  # the user has passed an `nn.Module`
             raise SettingsError(message)
         log.warning(message)  # a class may have random weights on purpose
-        if not slot.probe.test_result.is_deterministic:
+        if not probe.test_result.is_deterministic:
             # A worker lacks the random seed of the user's program. Save the parent's signature, which is the
             # signature that the next run can reproduce.
             slot.signature = parent_signature
@@ -183,7 +185,7 @@ def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:
     user's original module has then never been run. The parent's call stores the original's CPU results in `identity`,
     and each worker's call compares its own results with them.
     """
-    probe = stream.vf_model_slot.probe
+    probe = get_probe(stream)
     assert probe is not None
     cpu_key = f"cpu {key}"
     is_repeatable_module = isinstance(stream.weights, WeightsInMemory) and probe.is_repeatable

@@ -30,7 +30,8 @@ from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
 from ...errors import UnexpectedError, VideoFeaturesError, error_message, escape_unprintable, format_exception
-from ...extraction.probing.probe import FindingsByKey, collect_findings, probe_options
+from ...extraction.extractor import collect_findings
+from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome

@@ -11,6 +11,7 @@ from ...extraction.extractor import run_extractors
 from ...extraction.inference.batching import Batcher
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.probing.device_check import measure_difference
+from ...extraction.probing.probe import get_probe
 from ...extraction.stream import copy_with
 from ...media import MediaSource
 from ...outputs.buffers import Staging
@@ -41,7 +42,7 @@ def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
 
 def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     """Whether an older release had to guess this model's output tensor or axes, or may have mixed up its batches."""
-    structure, probe = stream.vf_structure, stream.vf_model_slot.probe
+    structure, probe = stream.vf_structure, get_probe(stream)
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if probe is not None:  # the model's output is found by running it on test inputs
         # Recomputing proves something only if the model has accepted the test inputs, and its results are not random.
@@ -78,9 +79,9 @@ def differs_when_recomputed(video: VideoProbe, stored: Features, tolerance: floa
 
     Checks one video per frame size and caches the result, unless the model's outputs depend on the batch.
     """
-    slot = video.extractor.streams[0].vf_model_slot
+    probe = get_probe(video.extractor.streams[0])
     # Do not cache if a test on generated inputs was impossible (`is_deferred`), or showed that the batch matters.
-    if slot.probe is not None and (slot.probe.is_deferred or not slot.probe.test_result.is_batch_independent):
+    if probe is not None and (probe.is_deferred or not probe.test_result.is_batch_independent):
         return _compare(video, stored, tolerance)
     source = stored.record["source"]
     step_shapes = [shape[1:] for shape in stored.shapes.values()]
@@ -110,7 +111,7 @@ def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:
 
 def _load_copy(extractor: Extractor) -> Extractor:
     """Return a copy of the extractor with its own models in plain PyTorch, since the run may be using the originals."""
-    probe = extractor.streams[0].vf_model_slot.probe
+    probe = get_probe(extractor.streams[0])
     copied = extractor.changed(
         streams=[_without_loaded_model(stream) for stream in extractor.streams],
         settings=copy_with(extractor.settings, {"runtime": "torch", "precision": "fp32", "batch_size": 1}),

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from ...errors import MediaError, SettingsError
 from ...extraction import Extractor
 from ...extraction.extractor import has_local_weights
+from ...extraction.probing.probe import get_probe
 from ...extraction.stream import list_outputs
 from ...inputs.similar_files import FileSuggester
 from ...inputs.videos import VideoInputs
@@ -69,7 +70,7 @@ def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     shapes = [
         None if callable(stream.output_shape) else stream.output_shape for stream in list_outputs(extractor.streams)
     ]
-    probes = [stream.vf_model_slot.probe for stream in extractor.streams]
+    probes = [get_probe(stream) for stream in extractor.streams]
     if None not in shapes and any(probe is not None and not probe.has_fixed_size for probe in probes):
         # The model's output shape may vary between videos, so the sink checks each video's shapes when writing.
         shapes = []
