@@ -16,7 +16,7 @@ from argparse import Namespace
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import is_dataclass, replace
-from functools import cache, cached_property, partial
+from functools import cache, cached_property, lru_cache, partial
 from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
@@ -151,6 +151,7 @@ class _ObjectHasher:
         self._path_rule = path_rule
         self._substitute = substitute  # set for an alias digest, which also leaves out `read_ahead`
         self._hash_module_files = cache(hash_module_files)
+        self._make_stable_dataclass = cache(make_stable_dataclass)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
         self._seen: dict[int, tuple[Any, bytes]] = {}
@@ -159,6 +160,7 @@ class _ObjectHasher:
         """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
         hasher = _ObjectHasher(path_rule, substitute)
         hasher._hash_module_files = self._hash_module_files
+        hasher._make_stable_dataclass = self._make_stable_dataclass
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
         return hasher
 
@@ -315,7 +317,7 @@ class _ObjectHasher:
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
             # The digest must not change when a release adds a field to our base class.
             # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.
-            stable = make_stable_dataclass(cls)
+            stable = self._make_stable_dataclass(cls)
             self._seen[id(stable)] = stable, CYCLE  # the new methods refer to `stable`, as the originals refer to `cls`
             members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
             members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
@@ -379,10 +381,15 @@ def _list_function_parts(
 
 def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
     """Yield the instructions of a function, and of the functions and comprehensions within it."""
-    yield from dis.get_instructions(code)
+    yield from _disassemble(code)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from iter_instructions(constant)
+
+
+@lru_cache(maxsize=256)  # a run hashes its model several times
+def _disassemble(code: CodeType) -> tuple[dis.Instruction, ...]:
+    return tuple(dis.get_instructions(code))
 
 
 def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
