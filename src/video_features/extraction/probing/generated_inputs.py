@@ -103,6 +103,7 @@ def preprocess_or_explain(stream: Stream, item: Any, *, has_frames: bool) -> Arr
 
 
 def _resize_nearest(array: Array, shape: Shape) -> Array:
-    for axis, size in enumerate(shape):
+    # The last axis is copied value by value, so resize it first, while the array is small.
+    for axis, size in reversed(list(enumerate(shape))):
         array = array.take(np.arange(size) * array.shape[axis] // size, axis)
     return array
