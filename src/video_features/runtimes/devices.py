@@ -239,6 +239,7 @@ def _has_file(folder: Path, patterns: tuple[str, ...]) -> bool:
     return any(list(folder.glob(pattern)) for pattern in patterns)
 
 
+@cache  # every extraction asks several times, and the scan reads two files per PCI device
 def _has_nvidia(root: Path) -> bool:
     """Whether Linux has an NVIDIA driver or card. Device files may not appear until the GPU is first used."""
     if (root / "proc/driver/nvidia").exists() or (root / "sys/module/nvidia").exists():
