@@ -9,7 +9,7 @@ import pytest
 import video_features
 from video_features.extraction.extractor import model_cache_key
 from video_features.models import registry
-from video_features.storage.caches.disk_cache import code_files
+from video_features.storage.caches.disk_cache import code_digest, code_files
 
 PACKAGE = Path(video_features.__file__).parent
 
@@ -20,7 +20,8 @@ def test_key_covers_the_package_and_the_family_source(installed_families: None) 
     family = registry.family("colour")
     others = code_files(family.__name__)  # type: ignore[attr-defined]
     own = Path(str(family.__file__)).parent  # type: ignore[attr-defined]
-    assert {*files, *own.glob("*.py")} == set(others), "also the modules beside it, which it may import"
+    assert set(own.glob("*.py")) == set(others), "also the modules beside it, which it may import"
+    assert code_digest("video_features") in code_digest(family.__name__)
 
 
 @pytest.mark.parametrize(

@@ -173,7 +173,11 @@ def _get_field(name: str) -> Field[Any]:
 def _find_base(settings: Any, name: str) -> type | None:
     """Return the shared class from which a settings object or class inherits a name."""
     cls = settings if isinstance(settings, type) else type(settings)
-    return next((base for base in cls.__mro__ if base in _declarations.get(name, ())), None)
+    declaring_classes = _declarations.get(name, ())
+    for base in cls.__mro__:
+        if base in declaring_classes:
+            return base
+    return None
 
 
 def _is_listed(table: dict[str, tuple[str, ...]], base: type, name: str) -> bool:

@@ -168,8 +168,8 @@ def write_cache_entry(path: Path, key: str, text: str) -> None:
 
 
 def code_files(module: str) -> list[Path]:
-    """Return the source files of this package and of the module, or of the module's entire package if it has one."""
-    files = {*Path(__file__).parents[2].rglob("*.py"), Path(str(sys.modules[module].__file__))}
+    """Return the source files of the module, or of the module's entire package if it has one."""
+    files = {Path(str(sys.modules[module].__file__))}
     package, dot, _ = module.partition(".")
     init = getattr(sys.modules.get(package), "__file__", None) if dot else None
     if init is not None:
@@ -180,7 +180,9 @@ def code_files(module: str) -> list[Path]:
 def code_digest(module: str) -> str:
     """Return a hash of the source code of this package and of the package that contains `module`."""
     is_in_this_package = module.partition(".")[0] == __name__.partition(".")[0]
-    return _code_digest(__name__ if is_in_this_package else module)
+    if is_in_this_package:
+        return _code_digest(__name__)
+    return _code_digest(__name__) + _code_digest(module)
 
 
 @functools.cache
