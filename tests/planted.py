@@ -3,7 +3,7 @@
     python tests/planted.py                  # all faults; takes minutes
     python tests/planted.py --only audio     # those with `audio` in their name or file
 
-Each fault first meets the tests of `make test`, without the ffmpeg command, and only then the rest of `make test-all`.
+Each fault first meets the tests of `make test`, without the ffmpeg command, and only then the rest of what CI runs.
 Run it after deleting or merging tests. It first checks that every fault still matches the source.
 """
 
@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[1]
 SOURCE = "src/video_features"
 LIBRARIES = ["pytest", "torch", "torchvision", "timm", "open_clip", "av", "openvino", "pandas"]  # seconds each time
 # The selections of the Makefile.
-QUICK, SLOW = "not slow and not downloads", "slow or downloads"
+QUICK, SLOW = "not slow and not downloads", "(slow or downloads) and not sweep"
 NO_TESTS_SELECTED = 5  # pytest's exit status
 
 
@@ -380,6 +380,13 @@ FAULTS = [
         "outputs/test_datasets.py",
     ),
     Fault(
+        "a shard of a newer version is deleted",
+        "outputs/datasets/dataset.py",
+        "    except NewerIndexError as error:\n",
+        "    except NewerIndexError as error:\n        storage.remove([file])\n",
+        "outputs/test_packing.py -k newer_version",
+    ),
+    Fault(
         "int8 values have the wrong scale",
         "results/features.py",
         "np.abs(embedding).max(initial=0)) / 127",
@@ -623,7 +630,7 @@ def main() -> None:
             if not test:
                 missed.append(fault)
             print(f"{fault.name}: {test or 'NOT FOUND'}", flush=True)
-    for target, not_found in (("make test", missed_by_quick), ("make test-all", missed)):
+    for target, not_found in (("make test", missed_by_quick), ("make test test-slow", missed)):
         print(f"\n`{target}` finds {len(faults) - len(not_found)} of {len(faults)}")
         for fault in not_found:
             print(f"  not found: {fault.name} ({fault.file})")

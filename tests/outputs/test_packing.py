@@ -60,10 +60,11 @@ def test_shard_of_a_newer_version_is_neither_read_nor_removed(tmp_path: Path, mo
     with monkeypatch.context() as newer:
         newer.setattr(shard_index, "SHARD_INDEX_VERSION", 2)
         extracted(videos(2), tmp_path, "safetensors")
-    before = {path: path.read_bytes() for path in tmp_path.rglob("*.h5")}
+    before = {path: path.read_bytes() for path in tmp_path.rglob("colour-*.safetensors")}
+    assert len(before) == 1
     with pytest.raises(Exception, match="written by a newer version of video_features"):
         extracted(videos(1, start=5), tmp_path, "safetensors")
-    assert {path: path.read_bytes() for path in tmp_path.rglob("*.h5")} == before
+    assert {path: path.read_bytes() for path in before} == before
 
 
 def test_damaged_shard_is_set_aside(tmp_path: Path) -> None:
