@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import multiprocessing
 import os
 import random
 import re
@@ -26,6 +27,7 @@ import torch
 from filelock import FileLock
 
 from plugins import install
+from support.case_samples import mark_cases
 from support.media.x86_colors import convert_as_on_x86
 from support.models import published_forms
 from support.network_guard import sitecustomize as network_guard
@@ -143,6 +145,17 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return None
     marks = re.search(r"^pytestmark = .*", collection_path.read_text(encoding="utf-8"), re.MULTILINE)
     return True if marks and re.search(r"mark\.(slow|downloads)\b", marks[0]) else None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
+    """Apply the marker `sample`. This hook gets all cases of a function, whichever of them are selected later."""
+    cases = yield
+    if isinstance(cases, list) and cases:
+        sample = cases[0].get_closest_marker("sample")
+        if sample is not None:
+            mark_cases(cases, *sample.args, **sample.kwargs)
+    return cases
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -263,7 +276,9 @@ def log_level() -> Iterator[None]:
     logging.getLogger("torch.__trace").disabled = True  # or `caplog` would collect the debug records of `torch.export`
     formatters = {handler: handler.formatter for handler in logging.getLogger().handlers}
     yield
-    logging.getLogger("video_features").setLevel(logging.NOTSET)
+    logger = logging.getLogger("video_features")
+    if logger.level != logging.NOTSET:  # `setLevel` visits every logger of every library
+        logger.setLevel(logging.NOTSET)
     for handler, formatter in formatters.items():
         handler.setFormatter(formatter)
 
@@ -299,12 +314,28 @@ def cache(shared_folder: Path) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def one_pci_scan() -> Iterator[None]:
-    """Look for this machine's NVIDIA cards once: every extraction looks four times, an eighth of a short one."""
-    scan = devices._has_nvidia
-    has_nvidia = scan(Path("/"))
-    with mock.patch.object(devices, "_has_nvidia", lambda root: has_nvidia if root == Path("/") else scan(root)):
+def no_disk_flushes() -> Iterator[None]:
+    """Do not wait for the disk, which matters only in a power failure. Child processes and other systems do."""
+    with pytest.MonkeyPatch.context() as patch:
+        if sys.platform == "linux":
+            patch.setattr(os, "fsync", lambda descriptor: None)
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def warm_workers() -> Iterator[None]:
+    """Fork workers from a server that has imported both runtimes. A run preloads one, but all tests share a server."""
+    preload = multiprocessing.set_forkserver_preload
+    runtimes = ["video_features.runtimes.openvino", "video_features.runner.engines.preload_pytorch"]
+    with mock.patch("multiprocessing.set_forkserver_preload", lambda modules: preload([*modules, *runtimes])):
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def short_collections() -> None:
+    """Free the models of the previous file, and keep the libraries that it has imported out of later collections."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="module", autouse=True)

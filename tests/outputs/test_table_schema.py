@@ -52,7 +52,8 @@ def test_types_are_promoted_without_rounding(numbers, num_runs, column_type, for
     assert (column.to_pylist(), column.type) == (numbers, pa.type_for_alias(column_type))
 
 
-def test_types_are_promoted_in_object_storage(tmp_path):
+def test_types_are_promoted_in_object_storage(tmp_path, monkeypatch):
+    monkeypatch.setattr("video_features.storage.locks.folder_lock.SETTLE_SECONDS", 0)
     url = f"memory://{tmp_path.name}"
     extract_in_runs([True, 300, 0.5], url, 3, format="parquet")
     memory = fsspec.filesystem("memory")

@@ -20,12 +20,10 @@ from unittest import mock
 import numpy as np
 import torch
 from safetensors.torch import save_file
-from torchvision.models.optical_flow import raft_large
 
 from support.models import synthetic_weights
 from support.models.checkpoint_files import Python2Pickler, write_legacy, write_pytorch_0_3, write_torchscript
 from support.models.family_cases import FAMILIES
-from video_features.models.raft.modeling_raft import to_princeton_name as authors_raft_name
 
 State = dict[str, torch.Tensor]
 
@@ -174,6 +172,11 @@ def state_dict(family: str, checkpoint: str) -> State:
         case "clip", _:
             return synthetic_weights.state_dict("clip", checkpoint.replace("openai_", "clip_"))
         case "raft", "torchvision":
+            # Every pytest run imports this module, and torchvision takes seconds.
+            from torchvision.models.optical_flow import raft_large
+
+            from video_features.models.raft.modeling_raft import to_princeton_name as authors_raft_name
+
             authors = synthetic_weights.state_dict("raft", "raft")
             return {name: authors[authors_raft_name(name)] for name in raft_large().state_dict()}
         case "synchformer", "whole_model":

@@ -5,6 +5,7 @@ while the environment names a log file. It sees Python's sockets. `make test-off
 as the lookup within `socket.connect`, and children with another PYTHONPATH.
 """
 
+import gc
 import ipaddress
 import os
 import sys
@@ -59,3 +60,7 @@ def refuse_outside_hosts(event, arguments):
 
 
 sys.addaudithook(refuse_outside_hosts)
+
+# Set here because every process of the suite runs this module first. With Python's default, garbage collection takes a
+# sixth of the time of importing PyTorch.
+gc.set_threshold(50_000)

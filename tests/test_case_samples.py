@@ -1,0 +1,26 @@
+"""The marker `sample` decides what CI runs, so a mistake in it would drop tests silently."""
+
+import pytest
+
+from support.case_samples import choose_by_id
+
+
+def get_tier(request):
+    markers = {marker.name for marker in request.node.iter_markers()}
+    return markers & {"slow", "sweep"}
+
+
+@pytest.mark.sample(quick=2, ci=3)
+@pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.parametrize("letter", "abc")
+def test_sample_varies_every_argument(letter, number, request):
+    tiers = {"a1": set(), "b2": set(), "c1": {"slow"}}
+    assert get_tier(request) == tiers.get(f"{letter}{number}", {"slow", "sweep"})
+
+
+@pytest.mark.sample(quick=["b"])
+@pytest.mark.parametrize("letter", "ab")
+def test_sample_of_ids(letter, request):
+    assert get_tier(request) == {"a": {"slow"}, "b": set()}[letter]
+    with pytest.raises(ValueError, match=r"test_sample_of_ids has no case \['z'\]"):
+        choose_by_id([request.node], [letter, "z"])
