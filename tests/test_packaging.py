@@ -64,7 +64,7 @@ def programs(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     builder.create(folder)
     programs = Path(builder.ensure_directories(folder).bin_path)
     pip = (sys.executable, "-m", "pip", "--python", programs / "python")  # its own pip would take seconds to install
-    run_isolated(*pip, "install", "--no-deps", "--no-index", wheel, folder=folder)
+    run_isolated(*pip, "install", "--no-deps", "--no-index", "--no-compile", wheel, folder=folder)
     # Python does not read .pth files there, and so does not find the editable install of this environment.
     where = run_isolated(
         programs / "python", "-c", "import site; print(site.getsitepackages()[0])", folder=folder

@@ -109,19 +109,24 @@ def create_offline_python(folder: Path) -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=["one model"])
+@pytest.mark.parametrize("extent", ["one model", "every model"])
 @pytest.mark.skipif(sys.platform != "linux", reason="the folder is for Linux")
-def test_packed_folder_runs_offline(tmp_path: Path) -> None:
+def test_packed_folder_runs_offline(extent: str, tmp_path: Path) -> None:
     folder, results = tmp_path / "carried", tmp_path / "gpu.json"
     subprocess.run([sys.executable, gpu.__file__, "--pack", folder, "--packages", ""], check=True)
     environment = {**os.environ, "PYTHONPATH": "", "TORCH_HOME": str(tmp_path), "HF_HOME": str(tmp_path)}
     python = create_offline_python(tmp_path / "python")
     options = ["--device", "cpu", "--minutes", "600", "--results", results, "--only", "resnet18"]
     subprocess.run([python, folder / "benchmarks/gpu.py", *options], env=environment, cwd=tmp_path, check=True)
-    cases = ["pwc", "wavlm", "shots"]  # frames that are encoded first, audio, and a model whose raw output is kept
-    command = [python, "-c", MEASURE_IN_ONE_PROCESS, tmp_path, *cases, *THROUGHPUT_COLUMNS]
-    subprocess.run(command, env=environment, cwd=folder / "benchmarks", check=True)
-    parts = json.loads(results.read_text())["parts"] | json.loads((tmp_path / "parts.json").read_text())
-    assert [line["decoder"] for kind in THROUGHPUT_COLUMNS for line in parts[kind]] == ["cpu", "nvdec"] * 2
+    parts = json.loads(results.read_text())["parts"]
+    cases = []
+    if extent == "every model":
+        cases = ["pwc", "wavlm", "shots"]  # frames that are encoded first, audio, and a model whose raw output is kept
+        command = [python, "-c", MEASURE_IN_ONE_PROCESS, tmp_path, *cases, *THROUGHPUT_COLUMNS]
+        subprocess.run(command, env=environment, cwd=folder / "benchmarks", check=True)
+        parts |= json.loads((tmp_path / "parts.json").read_text())
+        assert [line["decoder"] for kind in THROUGHPUT_COLUMNS for line in parts[kind]] == ["cpu", "nvdec"] * 2
     for name in ("resnet18", *cases):
         (run,) = parts[name]
         assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], run["waits"]["decoding"]) > 0, name

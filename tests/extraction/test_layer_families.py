@@ -61,6 +61,17 @@ TIMM_MODELS = {
     "vit_base_patch16_siglip_224": VIT,
     "xcit_nano_12_p16_224": VIT,
 }
+# One of each layout: prefix tokens, shifted windows, reordered tokens, channels first and last, attention pooling.
+TIMM_IN_CI = [
+    "deit_tiny_distilled_patch16_224-upright",
+    "swin_tiny_patch4_window7_224-upright",
+    "swin_tiny_patch4_window7_224-wide",
+    "hiera_tiny_224-upright",
+    "test_resnet-upright",
+    "test_convnext-wide",
+    "test_mambaout-upright",
+    "vit_base_patch16_siglip_224-upright",
+]
 ENCODER = {
     "hidden_size": 24,
     "num_hidden_layers": 2,
@@ -107,6 +118,7 @@ def check_tokens(feature, frames, expected, **settings):
     np.testing.assert_allclose(actual, expected, atol=1e-4 * float(expected.abs().max()))
 
 
+@pytest.mark.sample(ci=TIMM_IN_CI)
 @pytest.mark.parametrize("name", TIMM_MODELS)
 def test_last_feature_map_of_timm(name, size):
     options = {key: size if key == "img_size" else value for key, value in TIMM_MODELS[name].items()}
@@ -124,6 +136,7 @@ def test_last_feature_map_of_timm(name, size):
     check_tokens(module, frames, features, transform=ImageTransform(resize=size))
 
 
+@pytest.mark.sample(ci=["convnext-wide", "dinov3_vit-upright", "hiera-upright", "swin-upright"])
 @pytest.mark.parametrize("model_type", TRANSFORMERS_MODELS)
 def test_first_layer_of_transformers(model_type, size, tmp_path):
     config = transformers.AutoConfig.for_model(model_type, **TRANSFORMERS_MODELS[model_type])

@@ -40,6 +40,7 @@ def test_step_waits_for_no_frame_after_its_window() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=10)
 @pytest.mark.parametrize("seed", range(30))
 def test_live_steps_equal_those_of_the_whole_video(seed: int) -> None:
     choose = random.Random(seed).choice

@@ -20,7 +20,7 @@ from video_features import Features, Video, extract, plan
 
 HALF = Fraction(1, 2)
 SHARES = {"start": 0, "center": HALF, "end": 1}
-SEEDS = [*range(12), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 80))]
+SEEDS = range(80)
 
 
 class Case:
@@ -116,6 +116,7 @@ def families(monkeypatch: pytest.MonkeyPatch) -> None:
     transparent_models.register(monkeypatch)
 
 
+@pytest.mark.sample(quick=4, ci=20)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_frames(seed: int, tmp_path: Path) -> None:
     case = Case(seed, tmp_path)
@@ -125,6 +126,7 @@ def test_frames(seed: int, tmp_path: Path) -> None:
     assert features.start_seconds.tolist() == list(map(float, times))
 
 
+@pytest.mark.sample(quick=4, ci=20)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_frame_model_averages_its_window(seed: int, tmp_path: Path) -> None:
     case = Case(1000 + seed, tmp_path)
@@ -138,6 +140,7 @@ def test_frame_model_averages_its_window(seed: int, tmp_path: Path) -> None:
     np.testing.assert_allclose(case.run("frames").embeddings, expected, atol=1e-6, err_msg=str(case.settings))
 
 
+@pytest.mark.sample(quick=4, ci=20)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_clip_model_spreads_its_frames(seed: int, tmp_path: Path) -> None:
     case = Case(2000 + seed, tmp_path)
@@ -151,6 +154,7 @@ def test_clip_model_spreads_its_frames(seed: int, tmp_path: Path) -> None:
     np.testing.assert_array_equal(case.run("pairs").embeddings, 1000 * clips[:, :-1] + clips[:, 1:])
 
 
+@pytest.mark.sample(quick=4, ci=20)
 @pytest.mark.parametrize("seed", SEEDS[:50])
 def test_clip_model_with_linspace(seed: int, tmp_path: Path) -> None:
     case = Case(3000 + seed, tmp_path, is_constant=True)

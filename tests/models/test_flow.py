@@ -25,6 +25,7 @@ from torchvision.utils import flow_to_image
 from conftest import Means
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.light_flow import LightFlow
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, MediaError, OutputError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
@@ -177,21 +178,6 @@ def test_pwc_cost_volume_is_in_row_major_order() -> None:
 
 
 # --- work shared between pairs
-
-
-class LightFlow(torch.nn.Module):
-    """A fast substitute for PWC-Net, whose flow is the difference between two frames."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.moduleExtractor, self.moduleTwo = torch.nn.AvgPool2d(4), torch.nn.Identity()
-
-    def encode(self, frames: torch.Tensor) -> torch.Tensor:
-        return self.moduleExtractor(frames[:, :2] / 255)
-
-    def forward(self, pair: tuple[torch.Tensor, torch.Tensor]) -> tuple[torch.Tensor, None]:
-        first, second = pair
-        return self.moduleTwo(second - first), None
 
 
 @pytest.fixture

@@ -50,18 +50,22 @@ in_both_runtimes = pytest.mark.parametrize(
     "runtime", ["torch", pytest.param("openvino", marks=pytest.mark.slow)], indirect=True
 )
 R21D_34 = "r2plus1d_34_32_ig65m_ft_kinetics"
-CLIPS = [
-    ("r21d", {}, "r2plus1d_18_16_kinetics", "r2plus1d_18_16_kinetics", (1, 3, 16, 112, 112), -2, 2),
-    pytest.param(
-        "r21d", {"model_name": R21D_34}, R21D_34, R21D_34, (1, 3, 32, 112, 112), -2, 2, marks=pytest.mark.slow
-    ),
-    ("s3d", {}, "s3d", "s3d_16", (1, 3, 16, 224, 224), 0, 1),
-    ("i3d", {"streams": "rgb"}, "i3d_rgb", "i3d_rgb_10", (1, 3, 10, 224, 224), -1, 1),
-    ("i3d", {"streams": "flow"}, "i3d_flow", "i3d_flow_10", (1, 2, 10, 224, 224), -1, 1),
-]
+CLIPS = {
+    "r21d": ("r21d", {}, "r2plus1d_18_16_kinetics", "r2plus1d_18_16_kinetics", (1, 3, 16, 112, 112), -2, 2),
+    "r21d_34": ("r21d", {"model_name": R21D_34}, R21D_34, R21D_34, (1, 3, 32, 112, 112), -2, 2),
+    "s3d": ("s3d", {}, "s3d", "s3d_16", (1, 3, 16, 224, 224), 0, 1),
+    "i3d_rgb": ("i3d", {"streams": "rgb"}, "i3d_rgb", "i3d_rgb_10", (1, 3, 10, 224, 224), -1, 1),
+    "i3d_flow": ("i3d", {"streams": "flow"}, "i3d_flow", "i3d_flow_10", (1, 2, 10, 224, 224), -1, 1),
+}
 
 
-@pytest.mark.parametrize(("feature", "settings", "checkpoint", "case", "shape", "low", "high"), CLIPS)
+@pytest.mark.sample(
+    quick=["torch-r21d", "torch-s3d"],  # test_pipelines.py has a quick test of I3D
+    ci=[*(f"torch-{name}" for name in CLIPS), "openvino-r21d", "openvino-s3d", "openvino-i3d_rgb"],
+)
+@pytest.mark.parametrize(
+    ("feature", "settings", "checkpoint", "case", "shape", "low", "high"), list(CLIPS.values()), ids=list(CLIPS)
+)
 @in_both_runtimes
 def test_video_models(
     feature: str,
@@ -158,19 +162,6 @@ def test_clip(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> No
     image_golden, text_golden = (unit(GOLDEN[f"{case}/{which}_features"]) for which in ("image", "text"))
     assert logits is not None
     assert_close(logits, np.exp(1.0) * image_golden @ text_golden.T, 1e-3)
-
-
-@pytest.mark.slow
-def test_quick_gelu_is_used_only_if_weights_were_trained_with_it(
-    synthetic_checkpoint: Callable[[str, str], Path],
-) -> None:
-    # For any tag, open_clip builds ViT-B-32 without QuickGELU and only warns. OpenAI weights need QuickGELU, but LAION
-    # weights do not.
-    weights = synthetic_checkpoint("clip", "clip_ViT-B_32")
-    laion = load("clip", model="ViT-B-32/laion2b_s34b_b79k", weights=weights, device="cpu")
-    features, _ = laion.streams[0].run(synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1))
-    with pytest.raises(AssertionError):
-        assert_close(features, GOLDEN["clip_ViT-B_32/image_features"], 1e-3)
 
 
 def test_clip_tokenizer_matches_openai() -> None:

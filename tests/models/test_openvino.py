@@ -1,7 +1,7 @@
 """Every family converts to OpenVINO, and then computes what PyTorch does. A fallback to PyTorch is a failure.
 
-test_warm_runs.py converts each architecture of transformers, test_shots.py the published TransNetV2, and
-runtimes/test_first_run.py timm's EfficientNet.
+test_model_parity.py converts the reference's models, test_warm_runs.py each architecture of transformers,
+test_shots.py the published TransNetV2, and runtimes/test_first_run.py timm's EfficientNet.
 """
 
 import numpy as np
@@ -10,7 +10,6 @@ import test_simulated_cuda as every_family
 import torch
 
 from support.models import synthetic_weights
-from video_features.models.pwc import modeling_pwc as pwc
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
@@ -20,11 +19,14 @@ pytestmark = pytest.mark.slow
 extractor, pe_av, embeddinggemma = every_family.extractor, every_family.pe_av, every_family.embeddinggemma
 # test_warm_runs.py converts these towers too, as parts of `modality=both`.
 CONVERTED_ELSEWHERE = [("pe_av", "both"), ("embeddinggemma", "audio")]
+CONVERTED_FOR_PARITY = ("i3d", "pwc", "r21d", "raft", "resnet", "s3d")
+IN_CI = ("embeddinggemma", "i3d_resnet50", "videomae_v2")
 CASES = [
-    (feature, settings, checkpoints)
+    pytest.param((feature, settings, checkpoints), marks=() if feature in IN_CI else pytest.mark.sweep)
     for feature, settings, checkpoints in every_family.CASES
     if feature not in (*every_family.RANDOM, "shots", "timm")
     and (feature, settings.get("modality")) not in CONVERTED_ELSEWHERE
+    and (feature not in CONVERTED_FOR_PARITY or settings.get("finetuned_on") == "raft_small")
 ]
 
 
@@ -36,14 +38,6 @@ def with_synthetic_weights(model):
             if name.endswith(("nl.theta.weight", "nl.phi.weight")):
                 tensor *= 1e-4  # or the softmax of a non-local block saturates, and rounding decides its result
     return model
-
-
-@pytest.fixture(autouse=True)
-def small_cost_volume(monkeypatch):
-    """Compute 9 of PWC-Net's 81 shifts, and repeat them: each is the same three operations, and is traced by itself."""
-    correlation = pwc.correlation
-    monkeypatch.setattr(pwc, "SEARCH_RADIUS", 1)
-    monkeypatch.setattr(pwc, "correlation", lambda first, second: torch.cat([correlation(first, second)] * 9, dim=1))
 
 
 def noise_like(item, rng):

@@ -18,7 +18,8 @@ import transformers
 from support.media.media_files import tones, write_audio
 from video_features import WeightsError, embed_text, load
 
-pytestmark = [pytest.mark.slow, pytest.mark.downloads, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.downloads]
+on_openvino = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 
 SIGLIP = "google/siglip-base-patch16-224"
 TEXTS = ("a man in a car", "an elephant", "a cartoon rabbit")
@@ -56,9 +57,12 @@ def frames(carphone):
         return np.stack([frame.to_ndarray(format="rgb24") for frame in islice(container.decode(video=0), 0, 61, 60)])
 
 
-def test_siglip_embeddings_texts_and_probabilities(frames):
+@pytest.mark.sample(ci=["torch"])
+@pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
+def test_siglip_embeddings_texts_and_probabilities(frames, runtime):
     extractor = load_published("hf_image", SIGLIP, show_pred=True, pred_texts=TEXTS)
-    features = extract_in_openvino(extractor, frames, source_fps=1)
+    features = extractor.extract(frames, source_fps=1)
+    assert features.record["runtime"]["hf_image"].startswith(runtime)
     model = transformers.AutoModel.from_pretrained(cached_folder(SIGLIP)).eval()
     processor = transformers.AutoProcessor.from_pretrained(cached_folder(SIGLIP))
     inputs = processor(text=list(TEXTS), images=list(frames), padding="max_length", return_tensors="pt")
@@ -73,6 +77,7 @@ def test_siglip_embeddings_texts_and_probabilities(frames):
         assert prediction.classes[0].label == "a man in a car" and actual["an elephant"].probability < 1e-4
 
 
+@on_openvino
 def test_dinov2(frames):
     name = "facebook/dinov2-small"
     features = extract_in_openvino(load_published("hf_image", name), frames, source_fps=1)
@@ -83,6 +88,8 @@ def test_dinov2(frames):
     assert_close(features.values["hf_image"], expected, 1e-2)
 
 
+@pytest.mark.sweep
+@on_openvino
 def test_timm_resnet(frames):
     name = "resnet18.a1_in1k"
     features = extract_in_openvino(load_published("timm", name), frames, source_fps=1)
@@ -93,6 +100,8 @@ def test_timm_resnet(frames):
     assert_close(features.values["timm"], expected)
 
 
+@pytest.mark.sweep
+@on_openvino
 def test_whisper(tmp_path):
     name, samples = "openai/whisper-tiny", tones(4)
     features = extract_in_openvino(load_published("hf_audio", name), write_audio(tmp_path / "tones.wav", samples))

@@ -504,11 +504,12 @@ def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
     assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
 
 
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
     pytest.importorskip("openvino")
     command = [sys.executable, "-m", "video_features", "extract", "speech", *talks, "--model", TINY]
     command += ["--runtime", "openvino", "--device", "cpu", "-o"]
-    subprocess.run([*command, tmp_path / "first"], check=True)
+    assert extract(list(talks), "speech", model=TINY, runtime="openvino", device="cpu").run().done == len(talks)
     for name in ("torch", "transformers", "silero_vad"):
         (tmp_path / f"{name}.py").write_text("raise RuntimeError('must not be imported')")
     search_path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))

@@ -39,6 +39,7 @@ def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: floa
     assert float(((black - white) ** 2).sum()) == pytest.approx(expected, abs=0.05)
 
 
+@pytest.mark.sweep  # test_i3d_padding.py converts this architecture with synthetic weights
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_matches_pytorch(checkpoint: Path, bikes: Path, runtime: str) -> None:
     settings = {"recipe": "fvd", "weights": checkpoint, "device": "cpu"}

@@ -11,6 +11,7 @@ import pytest
 import torch
 
 from support.media.media_files import tones, write_audio
+from support.models.light_flow import LightFlow
 from video_features import WeightsError, load
 
 pytestmark = pytest.mark.slow
@@ -21,6 +22,7 @@ def assert_close(actual: Any, expected: Any) -> None:
     np.testing.assert_allclose(actual, expected, atol=1e-3 * np.abs(expected).max())
 
 
+@pytest.mark.sample(ci=["openai/whisper-tiny-torch", "facebook/wav2vec2-base-960h-torch"])
 @pytest.mark.downloads
 @pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
 @pytest.mark.parametrize("name", ["openai/whisper-tiny", "facebook/wav2vec2-base-960h"])
@@ -52,7 +54,14 @@ def test_vggish_hears_each_window_as_a_file(small_vggish: Callable[..., Any], tm
     assert_close(small_vggish(every="2.5s").extract(write_audio(tmp_path / "a.wav", audio)).embeddings, expected)
 
 
-def test_i3d_computes_flow_between_the_spread_frames(synthetic_checkpoint: Callable[[str, str], Path]) -> None:
+def test_i3d_computes_flow_between_the_spread_frames(
+    synthetic_checkpoint: Callable[[str, str], Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def shrink_each_frame(model: Any, clips: torch.Tensor) -> torch.Tensor:
+        return torch.nn.functional.adaptive_avg_pool3d(clips, (10, 8, 8)).flatten(1)[:, :1024]
+
+    monkeypatch.setattr("video_features.models.i3d.modeling_i3d.InceptionI3d.forward", shrink_each_frame)
+    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path, align_corners: LightFlow())
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["pwc"] = synthetic_checkpoint("pwc", "pwc")
     settings: dict[str, Any] = {"weights": weights, "flow_type": "pwc", "stack_size": 10, "device": "cpu"}
@@ -61,3 +70,4 @@ def test_i3d_computes_flow_between_the_spread_frames(synthetic_checkpoint: Calla
     expected = load("i3d", **settings).extract(frames[np.arange(11, 33, 2).clip(0, 19)], source_fps=25)
     for key in ("rgb", "flow"):
         assert_close(actual[key][1:], expected[key])
+        assert np.abs(actual[key][:1] - expected[key]).max() > 0.1 * np.abs(expected[key]).max()

@@ -86,6 +86,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Checkpoi
         device="cpu",
         show_pred=True,
     )
+    del extractor.streams[0].run.runtime.model.trunk.blocks[1:]  # one block tells the clips apart
     features = extractor.extract(images, source_fps=25)
     embeddings = features.values["videomae_v2"]
     assert embeddings.shape == (2, 384) and embeddings.dtype == np.float32  # range(0, 23 − 15, 4)

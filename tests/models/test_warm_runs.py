@@ -73,6 +73,7 @@ ARCHITECTURES = [
     ("clip", "custom"),
     ("timm", "test_vit"),
 ]
+IN_CI = ["hf_image-siglip", "hf_video-vjepa2", "hf_audio-wavlm", "clip-custom"]
 TEXTS = ["A dog jumps", "rain and/or <applause>, it's café!", "rain " * 70]
 
 
@@ -133,6 +134,7 @@ def assert_close(actual: Any, expected: Any) -> None:
     assert np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
+@pytest.mark.sample(ci=[f"{name}-openvino" for name in IN_CI])
 @pytest.mark.parametrize(("feature", "name"), ARCHITECTURES)
 def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Path) -> None:
     settings = save_checkpoint(feature, name, tmp_path / "model")

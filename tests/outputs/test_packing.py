@@ -78,7 +78,7 @@ def test_damaged_shard_is_set_aside(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("share", [0.2, 0.7, 0.99])
 def test_tar_truncated_anywhere_is_recomputed(share: float, tmp_path: Path) -> None:
-    extracted(given := videos(30), tmp_path, "webdataset")
+    extracted(given := videos(8), tmp_path, "webdataset")
     (path,) = tmp_path.rglob("*.tar")
     path.write_bytes(path.read_bytes()[: int(share * (path.stat().st_size - 10240))])
     assert set(extracted(given, tmp_path, "webdataset").values()) == {"done"}

@@ -135,6 +135,7 @@ def run_plain_loop(model_class, rows):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=6)
 @pytest.mark.parametrize("seed", range(2 * len(FORMATS)))
 def test_random_run_equals_the_plain_loop(seed, monkeypatch):
     rng = random.Random(seed)

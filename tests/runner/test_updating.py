@@ -1009,6 +1009,7 @@ def test_folder_that_was_refused_does_not_stay_failed() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=6)
 @pytest.mark.parametrize("seed", range(14))
 @pytest.mark.parametrize("is_limited", [False, True])
 def test_random_changes(seed: int, is_limited: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -64,7 +64,7 @@ def test_forecast_after_four_of_ten_queued_inputs(num_run_videos, progress, rema
     assert forecast.estimate_remaining() == pytest.approx(remaining)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(("lengths", "num_conversions"), [([100], 0), ([20, 20, 100], 0), ([100, 100], 1), ([300], 1)])
 def test_run_converts_only_if_more_than_128_frames_are_left(lengths, num_conversions, tmp_path, monkeypatch):
     monkeypatch.setattr("video_features.extraction.pipelines.feature_pipeline.REPORT_EVERY_SECONDS", -1)
@@ -162,8 +162,9 @@ def test_pytorch_stands_in_until_a_conversion_has_ended(succeeds, caplog):
     assert runner(encodings)[0].tolist() == [[3, 6]]
 
 
-@pytest.mark.slow
 def test_command_converts_in_the_background(carphone, tmp_path):
+    """A user's first three commands, with the defaults that conftest.py turns off. It belongs in `make test`."""
+
     def run(folder):
         arguments = ["extract", "tf_efficientnet_lite0", carphone, "--fps", "1", "-o", tmp_path / folder]
         environment = {**os.environ, "PYTHONWARNINGS": "error::ResourceWarning"}
@@ -178,6 +179,8 @@ def test_command_converts_in_the_background(carphone, tmp_path):
     messages, second = run("second")
     assert "Converting" not in messages and second.record["runtime"]["timm"].startswith("openvino")
     np.testing.assert_allclose(second.embeddings, first.embeddings, atol=1e-4 * np.abs(first.embeddings).max())
+    messages, resumed = run("first")
+    assert "1 skipped" in messages and resumed == first
 
 
 @pytest.mark.slow

@@ -1,6 +1,6 @@
 """Worker processes under `spawn`, the start method of macOS and Windows.
 
-The test has no `processes` marker on purpose: CI runs only unmarked tests on those systems.
+The test is not marked `slow` on purpose: CI runs only the quick tests on those systems.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def test_spawned_workers_extract_and_exit(tmp_path: Path, monkeypatch: pytest.Mo
         for name, rgb in colors.items()
     ]
     before, workers, saved = set(multiprocessing.active_children()), set(), {}
-    for outcome in extract(videos, "trouble", devices="cpu,cpu", runtime="torch", output=tmp_path / "out"):
+    for outcome in extract(videos, "trouble", device="cpu", isolate=True, runtime="torch", output=tmp_path / "out"):
         assert outcome.status == "done", outcome.reason
         saved[Path(outcome.location).stem] = np.load(outcome.files[0]).tolist()
         workers |= {type(process).__name__ for process in set(multiprocessing.active_children()) - before}
