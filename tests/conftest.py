@@ -67,6 +67,8 @@ LONGEST = (
     "test_resnet3d.py",
     "test_clips.py",
 )
+# Long files that are collected late, and would keep the last process busy while the others idle.
+STARTED_EARLY = ("test_browser.py", "test_first_run.py", "test_first_download.py", "test_host_process.py")
 
 # No new random examples in each run, and no time limits. `--hypothesis-profile default` tries new examples.
 hypothesis.settings.register_profile(
@@ -81,7 +83,7 @@ def unit_of_work(nodeid: str) -> tuple[int, str]:
     folder, _, file = path.rpartition("/")
     if folder.endswith("engines"):
         return (0, "ray") if file == "test_ray.py" else (1, "engines")
-    if file == "test_browser.py":  # shares one browser, and would otherwise keep the last process busy for minutes
+    if file in STARTED_EARLY:
         return 1, path
     if file not in LONGEST:
         return len(LONGEST) + 1, path

@@ -70,6 +70,7 @@ def events():
     return [(f"v{video}.mp4", start, start + 4, label) for video in range(4) for start, label in ((2, "A"), (8, "B"))]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("classes", ["ab", "abc"])
 @pytest.mark.parametrize(
     ("options", "reference"),

@@ -235,6 +235,7 @@ a,3,4,0.10,4,FALSE,2,2
 """
 
 
+@pytest.mark.sample(quick=10)
 @pytest.mark.parametrize("format", ["csv", "json", "parquet", "xlsx"])
 @pytest.mark.parametrize(
     ("where", "query"),

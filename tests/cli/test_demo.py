@@ -119,6 +119,7 @@ def test_next_commands_start_the_program_as_the_user_did(started, suggested, joi
     assert f" {suggested} index" in run.stdout.splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_without_matplotlib_the_demo_prints_its_hits(joined, tmp_path, monkeypatch):
     monkeypatch.setattr(demo_runner, "is_installed", lambda package: package != "matplotlib")
     run = run_demo(tmp_path / "out")

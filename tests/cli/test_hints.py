@@ -197,6 +197,7 @@ def test_each_command_is_given_awkward_text() -> None:
     assert {line.split()[0] for line in FAILURES} == cli.commands.keys() - {"cache", "demo"}
 
 
+@pytest.mark.sample(quick=7)
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("line", FAILURES)
 def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:

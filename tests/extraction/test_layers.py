@@ -212,6 +212,7 @@ def test_own_settings_of_a_plugin_keep_their_meaning():
     assert_close(conv.features.embeddings, build(ConvNet)(PIXELS))
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", ["npy", "pickle", "safetensors", "hdf5", "parquet", "lance", "webdataset"])
 def test_outputs_are_planned_saved_and_resumed(format, video, tmp_path):
     settings = {"conv": {"modules": "stem.0,stage"}, "vit": {"layers": "1,3"}, "pool": "tokens", "format": format}

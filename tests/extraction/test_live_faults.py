@@ -16,7 +16,7 @@ from video_features import MediaError, SegmentRow, Video, cut, extract, load
 from video_features._utils import logs
 from video_features.media.sources import memory_sources, remote_files
 
-pytestmark = pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")]
 
 DEADLOCK_SECONDS = 20
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=10:d=20"
@@ -138,7 +138,6 @@ def test_clock_change_is_removed(model, arguments, jump, is_copied, warning):
 
 
 @pytest.mark.parametrize(("model", "arguments"), [("colour", f"{H264} -bf 0"), ("samples", f"{AUDIO} -c:a mp2")])
-@pytest.mark.slow
 def test_outage_keeps_its_length(model, arguments):
     content = encode(f"{arguments} -t 9 -output_ts_offset 100 -f mpegts")
     content += encode(f"{arguments} -t 9 -output_ts_offset 421 -f mpegts")
@@ -167,7 +166,6 @@ def test_placeholder_length_is_ignored(model, arguments):
     assert not whole.warnings
 
 
-@pytest.mark.slow
 def test_live_quality_equals_the_quality_of_a_file():
     pytest.importorskip("cv2")
     cuts = "negate=enable='between(n,20,21)+between(n,50,90)+between(n,110,117)*lt(mod(n,4),2)'"

@@ -88,6 +88,7 @@ def test_total_may_exceed_the_frames() -> None:
     assert features.start_seconds.tolist() == [0, 0.02, 0.04, 0.06]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("suffix", ["mp4", "mkv", "ts", "avi"])
 def test_frames_do_not_depend_on_the_container(suffix: str, tmp_path: Path) -> None:
     path = write_video(tmp_path / f"a.{suffix}", numbered(62), fps=Fraction(30))
@@ -227,6 +228,7 @@ def test_clip_with_audio(video: Path) -> None:
     np.testing.assert_allclose(clips[..., 1:].reshape(2, -1), [hear(0.7, 1.5, (1, 2)), hear(1.2, 2, (1, 2))])
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("settings", "edges"),
     [
@@ -260,6 +262,7 @@ def test_align_divides_clips_equally_despite_rounded_timestamps(fps: str, steps:
     np.testing.assert_allclose(align([clips], steps=steps).embeddings, np.arange(128).reshape(steps, -1, 4).mean(1))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("steps", [1, 7, 32, 50, 130])
 def test_align_pools_like_extract(steps: int) -> None:
     cells = np.arange(100) * steps // 100

@@ -151,6 +151,7 @@ def test_other_settings_take_a_sparse_second_pass(
     assert len(passes) == 2 and passes[1] < passes[0] == FRAMES
 
 
+@pytest.mark.slow
 def test_suggested_memory_limit_allows_one_pass(
     film: Path, passes: list[int], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

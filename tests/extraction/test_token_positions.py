@@ -10,6 +10,8 @@ from torch import nn
 
 from video_features import SettingsError, extract, load, plan
 
+pytestmark = pytest.mark.slow
+
 WIDE = np.random.default_rng(0).integers(0, 256, (4, 32, 48, 3), np.uint8)
 UPRIGHT = WIDE.transpose(0, 2, 1, 3).copy()
 
@@ -150,7 +152,6 @@ def test_last_hidden_state_is_a_declared_map(caplog):
     assert not caplog.text
 
 
-@pytest.mark.slow
 def test_guess_is_reported_once_in_each_run_with_workers(tmp_path, caplog):
     model = make_model(nn.AdaptiveAvgPool2d(1), nn.Flatten())
     np.save(tmp_path / "wide.npy", WIDE)

@@ -84,6 +84,7 @@ def check_equal(features: Any, content: bytes) -> None:
     np.testing.assert_array_equal(features.embeddings, vf.load("quality").extract("plain.mp4").embeddings)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", FORMATS)
 def test_members_equal_their_files_and_survive_a_move(name: str, clips: Clips) -> None:
     write_archive(f"old/{name}", clips)
@@ -136,6 +137,7 @@ def test_scan_takes_archives_only_without_plain_videos(clips: Clips) -> None:
     assert statuses(extract_quality("v", pattern="*.tar")) == ["skipped", "skipped"]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", FORMATS[:-1])
 def test_truncated_archive_keeps_its_first_members(name: str, clips: Clips) -> None:
     content = write_archive(name, clips).read_bytes()
@@ -188,6 +190,7 @@ def test_limits(name: str, limit: str, clips: Clips, monkeypatch: pytest.MonkeyP
     assert "beyond the limit" in extract_quality(write_archive(name, clips))[-1].reason
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(("name", "folder"), [("walk.tar", ""), ("walk.tar.gz", ""), ("s.zip", "walk/")])
 def test_frames_are_read_in_the_order_of_their_names(name: str, folder: str) -> None:
     members = {}
@@ -216,6 +219,7 @@ def test_parquet_rows_have_bytes_or_a_path(clips: Clips) -> None:
         vf.table("out", output="v/t.parquet")
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["s.tar", "s.tar.gz", "s.zip", "s.parquet"])
 def test_archive_by_signed_url(name: str, clips: Clips) -> None:
     content = write_archive(name, {"a b.mp4": clips["a.mp4"]}).read_bytes()
@@ -248,6 +252,7 @@ def test_remote_folder_may_be_named_like_an_archive(clips: Clips) -> None:
         assert statuses(extract_quality(f"{address}/v.zip/a.mp4")) == ["done"]
 
 
+@pytest.mark.slow
 def test_remote_members_are_skipped_with_few_requests(clips: Clips) -> None:
     content = write_archive("s.tar", {f"{number}.mp4": clips["a.mp4"] for number in range(20)}).read_bytes()
     methods = []

@@ -44,6 +44,7 @@ def starts(paths: Any, table: str, **settings: Any) -> list[list[float] | None]:
     return [result.features.start_seconds.tolist() if result.features else None for result in outcomes]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", LABELS)
 def test_label_file_applies_to_the_only_video_or_the_matching_stem(name: str) -> None:
     Path(name).write_text(LABELS[name])

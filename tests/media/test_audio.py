@@ -48,6 +48,7 @@ FORMATS = {
 }
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize(("name", "codec"), FORMATS.items())
 def test_audio_formats_give_the_same_features(tmp_path: Path, small_vggish: Load, name: str, codec: str) -> None:
     samples = tones(3, 48_000, 2)
@@ -348,6 +349,7 @@ def of_unknown_size(path: Path) -> Path:
     return path
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("change_it", "name", "codec", "seconds"),
     [
@@ -539,6 +541,7 @@ def test_undeclared_duration_is_measured(tmp_path: Path, small_vggish: Load) -> 
     assert planned.shapes["vggish"]["vggish"] == features.values["vggish"].shape == (3, 128)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["a.m4a aac", "a.mkv aac", "a.mp4 libmp3lame", "a.mkv ac3", "a.webm libopus"])
 def test_duration_matches_the_decoded_audio(name: str, tmp_path: Path) -> None:
     """Containers declare too little (no padding) or too much (pre-skip) compared with the decoded frames."""

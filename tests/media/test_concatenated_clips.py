@@ -17,6 +17,8 @@ from video_features import MediaError
 from video_features.media import Frame, FramePredicate, iter_frames, open_source
 from video_features.media.timeline.segments import Segment
 
+pytestmark = pytest.mark.slow
+
 
 @cache
 def small() -> Clip:

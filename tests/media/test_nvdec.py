@@ -65,6 +65,7 @@ FILES: dict[str, Callable[[Path], Path]] = {
 OPTIONS: list[dict[str, Any]] = [{}, {"colours": "tagged"}, {"deinterlace": True}, {"shorter_side": 20}]
 
 
+@pytest.mark.sample(quick=6)
 @pytest.mark.parametrize(
     ("name", "options"),
     [*((name, options) for name in FILES for options in OPTIONS if name != "damaged"), ("damaged", {})],

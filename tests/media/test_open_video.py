@@ -209,6 +209,7 @@ def test_audio_of_a_range(tmp_path):
         assert video.duration_seconds == 1
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("name", "codec"),
     [("a.m4a", "alac"), ("a.mka", "libmp3lame"), ("a.wav", "pcm_s16le"), ("a.mp3", "libmp3lame"), ("a.ts", "mp2")],

@@ -79,6 +79,7 @@ def tone_mapped_by_ffmpeg(path: Path, curve: str, before: str = "null") -> Array
     return np.frombuffer(ffmpeg("-i", path, f"-vf {chain} -frames:v 1 -f rawvideo -pix_fmt rgb24 -"), np.uint8)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("curve", ["mobius", "hable"])
 @pytest.mark.parametrize(
     ("name", "transfer", "codec", "primaries"),
@@ -156,6 +157,7 @@ def write_deep(path: Path, bits: int) -> Array:
     return content
 
 
+@pytest.mark.sample(quick=6)
 @pytest.mark.parametrize("bits", [10, 12])
 @pytest.mark.parametrize("name", DEEP)
 def test_few_of_16_bits(tmp_path: Path, name: str, bits: int) -> None:
@@ -215,6 +217,7 @@ def over_navy(rgb: Array, alpha: Array = ALPHA) -> Array:
     return np.asarray(rgb * opacity + np.array(NAVY) * (1 - opacity))
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", TRANSPARENT)
 def test_background_fills_transparent_video(tmp_path: Path, name: str) -> None:
     path = encode(tmp_path / name, np.stack([RGBA] * 2), "rgba", TRANSPARENT[name])
@@ -288,6 +291,7 @@ def write_cropped(path: Path, frames: int = 2) -> Array:
     return whole
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["a.mp4", "a.mov", "a.mkv"])
 def test_container_crop(tmp_path: Path, name: str) -> None:
     whole = write_cropped(path := tmp_path / name, frames=75)

@@ -471,6 +471,7 @@ def test_the_tail_of_a_segment_is_padded_with_silence(folder: Path) -> None:
     assert np.array_equal(last[:800], whole.values["given"][12][:800]) and not last[800:].any()
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["after_sound.mp4", "after_sound.mkv"])
 @pytest.mark.parametrize("where", ["local", "remote"])
 def test_video_and_audio_of_one_segment(

@@ -133,6 +133,7 @@ def misleading(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, in
     return write(tmp_path / request.param), first
 
 
+@pytest.mark.sample(quick=4)
 @pytest.mark.parametrize("total", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow), 5])
 def test_extraction_total_is_spread_over_the_displayed_frames(misleading: tuple[Path, int], total: int) -> None:
     video, first = misleading

@@ -18,6 +18,8 @@ from torchvision.transforms import v2
 from support.media.media_files import gray_frames, write_audio, write_video
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 
+pytestmark = pytest.mark.slow
+
 project = custom.project
 
 BRIGHTEST = FRAMES.reshape(8, -1, 3).argmax(1)
@@ -253,7 +255,6 @@ def test_rounding_is_no_change(format):
         assert save(model, format=format).status == status
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "settings", "factor", "defect"),
     [
@@ -403,7 +404,6 @@ def test_slightly_other_weights_in_frozen_torchscript():
         assert save(torch.jit.freeze(torch.jit.script(model))).status == status
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     ["state['last'] = x", "seen.append(x)", "global last; last = x; last.sum()", "box.last = x", "Box.last = x"],
@@ -420,7 +420,6 @@ def test_what_a_run_leaves_in_globals_is_no_change(statement):
     assert save(model).status == "failed"
 
 
-@pytest.mark.slow
 def test_worker_does_not_run_with_another_config(monkeypatch):
     Path("color_net.py").write_text("GAIN = 1")
     monkeypatch.syspath_prepend(Path.cwd())
@@ -430,7 +429,6 @@ def test_worker_does_not_run_with_another_config(monkeypatch):
         save(model, isolate=True)
 
 
-@pytest.mark.slow
 def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor():
     import transformers
 
@@ -442,7 +440,6 @@ def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor
     assert_close(save(model, transform=processor, isolate=True).features.embeddings, expected)
 
 
-@pytest.mark.slow
 def test_worker_that_probes_for_its_parent_uses_the_programs_seed(monkeypatch):
     monkeypatch.setattr("video_features.runner.engines.process_executor.CPU", None)  # any device counts as a GPU
     torch.manual_seed(0)
@@ -450,7 +447,6 @@ def test_worker_that_probes_for_its_parent_uses_the_programs_seed(monkeypatch):
     assert [save(family, isolate=isolate).status for isolate in (False, True)] == ["done", "skipped"]
 
 
-@pytest.mark.slow
 def test_outputs_of_a_worker_without_the_programs_seed_count_as_done():
     torch.manual_seed(0)
     family = make_scaled_color("torch.rand(())")

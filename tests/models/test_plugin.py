@@ -154,6 +154,7 @@ def test_broken_plugin_is_reported_and_others_still_work(video: Path, monkeypatc
     assert isinstance(everything, dict) and set(everything) == {"pwc", "motion"}
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("size", "step", "tail", "starts", "padding"),
     [

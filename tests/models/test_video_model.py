@@ -107,6 +107,7 @@ def test_every_format_keeps_integers_and_resumes(format, dtype):
     assert vf.status("out")[0].done == 2
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", sorted(set(list_short_format_names()) - {"print"}))
 def test_shapes_may_differ_except_in_a_table(format):
     skip_without_library(format)
@@ -190,6 +191,7 @@ def test_exception_fails_one_video_and_shows_its_line():
     assert "give the list" in retried.reason
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize(
     ("result", "message"),
     [

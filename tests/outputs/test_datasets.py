@@ -55,6 +55,7 @@ def output(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     return f"{request.getfixturevalue('s3')}/{tmp_path.name}"
 
 
+@pytest.mark.sample(quick=1)
 @LOCAL_AND_S3
 def test_videos_are_packed_into_one_shard(format: str, output: Path | str) -> None:
     given = videos(5)
@@ -98,6 +99,7 @@ def test_video_that_is_both_packed_and_unpacked_is_listed_once(
     assert files(tmp_path) == [f"colour/colour-00000{SUFFIXES[format]}"]
 
 
+@pytest.mark.sample(quick=1)
 @LOCAL_AND_S3
 def test_overwritten_video_is_listed_once(format: str, output: Path | str) -> None:
     given = videos(3)

@@ -155,6 +155,7 @@ def test_rerun_recomputes_a_video_if_any_of_its_files_does_not_open(
         assert {path: path.read_bytes() for path in originals} == originals
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("root", "damage"), [("disk", "zeros"), ("disk", "garbage"), on_s3("garbage")], indirect=["root"]
 )
@@ -182,6 +183,7 @@ def test_rerun_checks_a_large_pickle_without_loading_it(tmp_path: Path, monkeypa
     assert extracted(given, tmp_path, "pickle") == {"v2": "done"}
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("root", ["disk", on_s3()], indirect=True)
 @pytest.mark.parametrize("format", FORMATS)
 def test_verify_recomputes_wrong_data(format: str, root: Path | str) -> None:
@@ -198,6 +200,7 @@ def test_verify_recomputes_wrong_data(format: str, root: Path | str) -> None:
     assert (state.done, state.damaged) == (3, [])
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("format", "pattern", "damage"),
     [
@@ -217,6 +220,7 @@ def test_verify_covers_more_than_the_values(format: str, pattern: str, damage: D
     assert extracted(given, tmp_path, format, show_pred=True, verify=True) == ONLY_V2
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", SUFFIXES)
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 def test_checksums_survive_packing_and_conversion(format: str, dtype: str, tmp_path: Path) -> None:
@@ -257,6 +261,7 @@ def test_verify_recomputes_a_packed_array_with_a_corrupt_header(tmp_path: Path) 
     check(iter_features(tmp_path), given)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("root", "damage"), [*(("disk", damage) for damage in UNREADABLE), on_s3("truncated")], indirect=["root"]
 )
@@ -270,6 +275,7 @@ def test_advice_of_load_features_repairs(damage: str, root: Path | str) -> None:
         check(iter_features(root), given)
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize("format", [format for format in FORMATS if format != "parquet"])
 @pytest.mark.parametrize("number", [np.nan, np.inf])
 def test_legacy_outputs_are_checked_for_nan_and_infinity(format: str, number: float, tmp_path: Path) -> None:

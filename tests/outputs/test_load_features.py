@@ -118,6 +118,7 @@ def is_mapped(array: npt.NDArray[Any]) -> bool:
     return isinstance(array, np.memmap) and not array.flags.writeable
 
 
+@pytest.mark.sample(quick=12)
 @pytest.mark.parametrize("how", FORMATS)
 @pytest.mark.parametrize("feature", registry.names())
 def test_any_file_of_an_output_loads_its_features(feature: str, how: str, tmp_path: Path) -> None:

@@ -132,6 +132,7 @@ def test_one_folder_has_one_dtype(tmp_path: Path) -> None:
             extracted(videos(2), tmp_path, "parquet", dtype="int8", overwrite=overwrite)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
     from support.media.media_files import gray_frames, write_video
@@ -317,6 +318,7 @@ def test_videos_stay_unpacked_if_their_shard_cannot_be_read_back(
     check(iter_features(tmp_path), given)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_reader_in_a_reference_cycle_closes_its_shards(format: str, tmp_path: Path) -> None:
     """The garbage collector finalizes the objects of a cycle in any order, and an open file then warns."""

@@ -36,6 +36,7 @@ def extract_in_runs(results, folder, num_runs, **settings):
     assert {outcome.status for outcome in extract_results(results, folder, verify=True, **settings)} == {"skipped"}
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", TABLES)
 @pytest.mark.parametrize(
     ("numbers", "num_runs", "column_type"),
@@ -62,6 +63,7 @@ def test_types_are_promoted_in_object_storage(tmp_path, monkeypatch):
     assert pa.concat_tables(tables).sort_by("video")["values"].to_pylist() == [1, 300, 0.5]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_integers_join_quantized_floats(format, tmp_path):
     extract_in_runs([[1000, 3], [63.5, 0.5]], tmp_path, 2, format=format, dtype="int8")
@@ -69,6 +71,7 @@ def test_integers_join_quantized_floats(format, tmp_path):
     assert saved == {"v0": [[1000, 3]], "v1": [[63.5, 0.5]]}
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(("format", "num_runs"), [*((name, 1) for name in SUFFIXES), *((name, 4) for name in TABLES)])
 def test_empty_videos_and_key_order_do_not_decide_the_schema(format, num_runs, tmp_path):
     results = [timed(box=np.zeros((0, 0))), timed(box=[[1, 2]], size=[3]), timed(size=[6], box=[[4, 5]]), timed(box=[])]

@@ -69,6 +69,7 @@ def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_pa
     assert read_levels(tmp_path / "out") == {"b é": 50}
 
 
+@pytest.mark.slow
 def test_two_commands_share_the_videos_of_one_folder(environment, tmp_path):
     levels = {str(level): level for level in range(50, 62)}
     for name, level in levels.items():

@@ -62,6 +62,7 @@ def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable
         assert planned.shapes[feature] == {feature: extractor.extract(bikes).values[feature].shape}
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("feature", "settings", "embedding_shape"),
     [

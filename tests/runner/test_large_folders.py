@@ -23,7 +23,7 @@ from video_features.outputs.readers.videos import output_listing
 from video_features.storage.caches.disk_cache import cache_folder
 
 __all__ = ["s3"]  # a fixture
-pytestmark = pytest.mark.usefixtures("installed_families")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 COUNT = 12
 
 

@@ -26,6 +26,8 @@ from video_features.runner.legacy.corrections import list_missing_corrections
 from video_features.settings import FrameSettings, ResizeSettings
 from video_features.weights import Weights
 
+pytestmark = pytest.mark.slow
+
 
 class Wide(FrameModel):
     name, dimension, weights = "wide", 3, Weights(path=Path(__file__))
@@ -223,7 +225,6 @@ def test_min_change(
     check_outdated(videos, [False, is_outdated], "colour", **settings)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_scrambled", [False, True])
 def test_token_grids_are_compared_with_recomputed_ones(videos: list[Path], is_scrambled: bool) -> None:
     write_video(videos[1], np.random.default_rng(0).integers(0, 256, (10, 64, 48, 3), np.uint8))

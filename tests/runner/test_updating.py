@@ -598,6 +598,7 @@ def test_recursive_run_in_object_storage() -> None:
 # Pruning
 
 
+@pytest.mark.sample(quick=1)
 def test_prune_removes_gone_videos_and_former_names(destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2, v__c=3, v__sub__d=4, other__e=5)
     extract_colour(["v", "v/sub", "other"], **destination)
@@ -724,6 +725,7 @@ def test_prune_looks_at_the_folder_as_it_is_after_the_extraction(change: str, de
     assert sorted(listed(destination["output"]).values()) == [1, 2]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("on_disk", "others", "is_kept"), [(3, 2, True), (2, 2, False), (20, 21, True), (19, 21, False)]
 )
@@ -796,6 +798,7 @@ def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
     assert not [path for path in open_files if path.startswith(str(tmp_path))]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", ["parquet", "hdf5", "safetensors", "webdataset"])
 @pytest.mark.parametrize("setting", ["prune", "overwrite"])
 def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(

@@ -62,6 +62,7 @@ def seeded():
     torch.manual_seed(0)
 
 
+@pytest.mark.sample(quick=7)
 @pytest.mark.parametrize("chunk_bytes", [2**30, 2**18])
 @pytest.mark.parametrize(
     ("shape", "channels_out", "kernel", "options"),

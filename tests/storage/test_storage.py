@@ -38,6 +38,7 @@ def storage(request: pytest.FixtureRequest, tmp_path: Path) -> Storage:
     return open_storage(f"{request.getfixturevalue('s3')}/{request.node.callspec.id} [b] * ::c")
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize("number", [errno.ENOSYS, errno.EINVAL, errno.ENOTSUP, errno.ENOLCK])
 @pytest.mark.parametrize("format", ["numpy", "parquet", "hdf5"])
 def test_extraction_works_without_native_locks(

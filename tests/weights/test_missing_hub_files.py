@@ -13,6 +13,8 @@ from support.mocks.servers import Request
 from video_features.cli.main import cli
 from video_features.weights.hub_download import download_hub_file, download_if_exists
 
+pytestmark = pytest.mark.slow
+
 
 class Mirror(Hub):
     """Like many mirrors, it does not name the commit in a 404 response."""

@@ -231,6 +231,7 @@ def test_every_published_model_has_a_weights_location() -> None:
             assert weights.licence
 
 
+@pytest.mark.slow
 def test_timm_model_without_weights_is_reported() -> None:
     with_weights = {name.partition(".")[0] for name in timm.list_pretrained()}
     name = next(name for name in timm.list_models() if name not in with_weights)

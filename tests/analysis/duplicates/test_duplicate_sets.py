@@ -48,6 +48,7 @@ def test_against_reports_only_pairs_across_the_sets() -> None:
     assert {Path(video.path).stem for video in read_list("test/duplicates/against/keep.csv")} == {"own", "own2"}
 
 
+@pytest.mark.slow
 def test_copies_within_a_set_do_not_hide_a_leak() -> None:
     write("train", {"source": "a"})
     write("test", {f"copy{number}": "a" for number in range(500)})

@@ -42,6 +42,7 @@ def oracle_value(case: str, variant: str) -> Any:
     return next(iter(EXPECTED[case][variant].values()))
 
 
+@pytest.mark.sample(quick=5)
 @pytest.mark.parametrize("in_blocks", [False, True])
 @pytest.mark.parametrize("case", CASES)
 def test_metrics_match_the_published_packages(case: str, in_blocks: bool, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -67,6 +67,7 @@ def assert_equal(transform: ImageTransform, frames: list[Frame]) -> None:
     assert np.array_equal(found.numpy(), expected)
 
 
+@pytest.mark.sample(quick=4)
 @pytest.mark.parametrize("name", TRANSFORMS)
 @settings(max_examples=15, deadline=None)
 @given(height=sides, width=sides)

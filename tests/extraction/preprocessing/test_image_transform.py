@@ -46,6 +46,7 @@ def assert_equal_to_the_last_bit(library: Callable[[Any], torch.Tensor], sizes: 
         assert np.array_equal(found, expected), rgb.shape
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("interpolation", ["nearest", "bilinear", "bicubic", "lanczos"])
 def test_center_of_large_frames_matches_pil(interpolation: str) -> None:
     resize = transforms.Resize(235, transforms.InterpolationMode(interpolation))

@@ -32,7 +32,7 @@ from video_features.outputs.export.hub_upload import HubDataset
 from video_features.runner.convert import convert
 
 TARGET = "hf://datasets/me/my-videos"
-pytestmark = pytest.mark.usefixtures("installed_families")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 
 
 @pytest.fixture
