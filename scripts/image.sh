@@ -31,8 +31,11 @@ buildah config --env SSL_CERT_FILE=$certificates --env PIP_CERT=$certificates \
     --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "$container"
 buildah commit --quiet --rm "$container" base
 
+# buildah walks even the ignored folders of its context, and fails if an environment is being installed into one.
+mkdir "$work/context"
+sed -n 's/^!//p' .dockerignore | xargs cp --recursive --target-directory "$work/context" .dockerignore "$dockerfile"
 buildah build --file "$dockerfile" --tag video_features --build-arg BASE_IMAGE=localhost/base \
-    "${build_arguments[@]/#/--build-arg=}" .
+    "${build_arguments[@]/#/--build-arg=}" "$work/context"
 
 # As with `docker run --user`, the user has no entry in /etc/passwd and no home folder.
 user=4321:4321

@@ -55,6 +55,11 @@ def test_weekly_matrix_lists_every_feature():
     assert name == "names" and json.loads(value) == registry.names() and {"i3d", "speech"} < set(json.loads(value))
 
 
+def test_release_waits_for_all_tests():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_bytes())["jobs"]
+    assert "make test-all" in [step.get("run") for name in jobs["publish"]["needs"] for step in jobs[name]["steps"]]
+
+
 @needs_make
 def test_release_needs_the_version_of_its_tag():
     assert "test -f dist/video_features-1.2.3.tar.gz" in make("--dry-run", "dist", "TAG=v1.2.3")

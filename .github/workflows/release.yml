@@ -14,6 +14,21 @@ concurrency:
   group: release
 
 jobs:
+  test-all:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    env:
+      INSTALLER: uv pip
+      UV_TORCH_BACKEND: cpu  # the small build of PyTorch
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python -m pip install uv
+      - run: scripts/debian.sh ffmpeg
+      - run: make test-all
+
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 10
@@ -47,7 +62,7 @@ jobs:
       - run: video-features doctor --published
 
   publish:
-    needs: parity
+    needs: [test-all, parity]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     environment: pypi

@@ -1,4 +1,5 @@
 # Catches what changes outside this repository: new releases of the dependencies, and checkpoints that move.
+# Also runs the whole sweeps, of which CI has a sample.
 name: Weekly
 
 on:
@@ -14,6 +15,18 @@ env:
   UV_TORCH_BACKEND: cpu  # the small build of PyTorch
 
 jobs:
+  test-all:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python -m pip install uv
+      - run: scripts/debian.sh ffmpeg
+      - run: make test-all
+
   features:
     runs-on: ubuntu-latest
     timeout-minutes: 10
