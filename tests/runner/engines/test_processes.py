@@ -69,7 +69,7 @@ def test_process_warnings_are_logged_once(
 ) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_text("loaded together")
-    outcomes = list(extract([videos["a"], videos["b"]], "trouble", devices="cpu,cpu", weights=weights))
+    outcomes = list(extract([videos["a"], videos["b"]], "trouble", devices="cpu,cpu", weights=weights, runtime="torch"))
     assert [outcome.status for outcome in outcomes] == ["done"] * 2 and len(list(tmp_path.glob("loaded_*"))) == 2
     assert caplog.messages.count("these weights are loaded together") == 1
 

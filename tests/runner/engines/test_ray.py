@@ -150,6 +150,8 @@ def expected(videos: list[Path], environment: dict[str, str]) -> dict[str, Any]:
 
 def extract_on_ray(paths: Any, out: Any, cluster: Cluster, **settings: Any) -> Iterator[Outcome]:
     settings = {"device": "cpu", "address": cluster.address, "cpus_per_worker": 1, **settings}
+    if "weights" in settings:  # the default weights are converted once for all tests, but these would be again
+        settings["runtime"] = "torch"
     return extract(paths, "trouble", output=out, engine="ray", **settings)
 
 

@@ -27,7 +27,6 @@ from video_features.extraction import WithHead
 from video_features.models import synchformer
 from video_features.models.i3d import modeling_i3d as i3d
 from video_features.models.i3d import tvl1
-from video_features.models.i3d_resnet50.modeling_i3d_resnet50 import I3DResNet50
 from video_features.models.pwc import modeling_pwc as pwc
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
@@ -153,21 +152,7 @@ def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint
     assert errors(features[::-1], f"openTAD-videomae/{name}/videomae_v2").min() > 1e-3
 
 
-def test_ucfcrime_ten_crops(
-    run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    forward = I3DResNet50.forward
-    num_computed = 0
-
-    def forward_first_clip(model: I3DResNet50, crops: torch.Tensor) -> torch.Tensor:
-        """Only the ten crops of the first clip have golden values."""
-        nonlocal num_computed
-        if num_computed >= 10:
-            return torch.zeros(len(crops), 2048)
-        num_computed += len(crops)
-        return forward(model, crops)
-
-    monkeypatch.setattr(I3DResNet50, "forward", forward_first_clip)
+def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "carphone_pristine"
     weights = synthetic_checkpoint("caffe2", "i3d_baseline")
     folder = run_recipe("ucfcrime-i3d-tencrop", name, CASES["ucfcrime-i3d-tencrop"][name], weights=weights)
