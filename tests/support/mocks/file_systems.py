@@ -49,7 +49,9 @@ def ignore_case(patch: pytest.MonkeyPatch, folder: Path) -> None:
 
     def wrap(name: str, function: Any) -> Any:
         def call(path: Any = ".", *arguments: Any, **keywords: Any) -> Any:
-            return function(respell(path), *arguments, **keywords)
+            if keywords.get("dir_fd") is None:  # otherwise, as in `rmtree`, it is not relative to the working folder
+                path = respell(path)
+            return function(path, *arguments, **keywords)
 
         def rename(path: Any, target: Any, **keywords: Any) -> None:
             stored = Path(respell(target))
