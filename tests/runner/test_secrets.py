@@ -123,7 +123,8 @@ def test_legacy_metadata_with_full_urls_still_matches(server: str, tmp_path: Pat
     (done,) = extract(url, "timm", **settings)
     assert done.status == "done"
     host = redact_urls(server)
-    for path in (output / "outcomes.jsonl", *output.glob(".video_features/runs/*.json")):
+    (run_file,) = output.glob(".video_features/runs/*.json")
+    for path in (output / "outcomes.jsonl", run_file):
         stored = json.dumps(to_stored_location(url))
         assert stored in path.read_text()
         path.write_text(path.read_text().replace(stored, json.dumps(url)))

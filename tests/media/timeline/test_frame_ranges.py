@@ -216,7 +216,9 @@ def test_extraction_total_after_a_gap(tmp_path: Path) -> None:
 
 def as_legacy(root: Path) -> None:
     """Give the metadata of outputs the form that it had before ranges snapped to frames."""
-    for path in (root / "colour").glob("*.json"):
+    sidecars = list((root / "colour").glob("*.json"))
+    assert sidecars
+    for path in sidecars:
         record = json.loads(path.read_text())
         del record["source"]["range_rule"]
         path.write_text(json.dumps(record))
