@@ -6,7 +6,7 @@
 
 The script prints a summary of the kills. The script fails if an output is incomplete, if an output differs from an
 undisturbed run, if a video is done twice, or if a video is restarted although its worker was not killed.
-`make test-all` runs the same check with fewer kills and lighter workers.
+`make test-slow` runs the same check with fewer kills and lighter workers.
 """
 
 from __future__ import annotations
