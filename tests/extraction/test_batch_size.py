@@ -72,6 +72,7 @@ def test_no_batch_of_frames_is_larger_than_its_default(
     streams = [make_stream(model, shape, **fields)]
     extractor = Extractor(feature="zeros", settings=FrameSettings(runtime="torch", **settings), streams=streams)
     extractor.load_on(device)
+    model.sizes.clear()  # the first use of a device checks it with a batch of its own
     for _ in range(2):
         extractor.extract(np.zeros((130, 2, 2, 3), np.uint8), source_fps=25)
     assert max(model.sizes) == expected

@@ -237,6 +237,7 @@ def test_recipe_selects_modules_and_writes_their_files(video, tmp_path):
     assert_close(np.load(tmp_path / "out/paper/video.npy"), get_maps()["stem.0"].mean((1, 2)))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     "settings", [{"layers": "1,2"}, {"modules": "blocks.0,blocks.2"}, {"pool": "tokens", "token_grid": 2}], ids=str
 )

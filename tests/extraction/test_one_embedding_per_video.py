@@ -99,6 +99,7 @@ def test_per_video_pools_audio(tmp_path: Path) -> None:
     assert (*pooled.start_seconds, *pooled.end_seconds) == (0, 1)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("format", ["numpy", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset"])
 def test_pooled_clips_are_saved_resumed_and_searched(format: str, tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", [np.full((16, 16, 3), 100, np.uint8)] * 25)

@@ -105,6 +105,7 @@ def test_first_frame_of_a_video_that_starts_after_its_audio(tmp_path: Path) -> N
         assert embed(feature, path, every="1s").end_seconds.tolist() == [1.12, 2.12]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
 def test_overlapping_segments_that_start_within_a_frame(codec: str, tmp_path: Path) -> None:
     path = write_video(tmp_path / "a.mp4", numbered(200), codec=codec)
@@ -255,6 +256,7 @@ def test_per_pools_the_steps() -> None:
     assert embed("clips", every="1s", per="video").embeddings.tolist() == [[37.5, 38.5, 39.5, 40.5]]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("fps", ["24", "30", "30000/1001"])
 @pytest.mark.parametrize("steps", [16, 32])
 def test_align_divides_clips_equally_despite_rounded_timestamps(fps: str, steps: int, tmp_path: Path) -> None:

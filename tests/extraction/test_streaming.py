@@ -278,6 +278,7 @@ def small_clip(monkeypatch):
     monkeypatch.setattr(video_features, "load", lambda name, **options: load("colour", **options))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("heading", ["A camera", pytest.param("A pipe", marks=needs_ffmpeg)])
 def test_examples_of_the_guide(heading, small_clip, carphone):
     code = read_example(GUIDE, heading).replace("Capture(0)", "Capture(file)")

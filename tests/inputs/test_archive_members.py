@@ -100,6 +100,7 @@ def test_members_equal_their_files_and_survive_a_move(name: str, clips: Clips) -
     assert (clip.status, clip.frames) == ("done", 4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["s.tar.gz", "s.zip"])
 def test_compressed_archive_is_read_once(name: str, clips: Clips, bytes_read: Counter[str]) -> None:
     padding = np.random.default_rng(0).bytes(400_000)
@@ -298,6 +299,7 @@ def test_cells_with_one_file_name_need_names(clips: Clips) -> None:
     assert statuses(extract_quality(cells, output="named")) == ["done", "done"]
 
 
+@pytest.mark.slow
 def test_videos_in_memory(clips: Clips) -> None:
     content = clips["a.mp4"]
     Path("a.mp4").write_bytes(content)

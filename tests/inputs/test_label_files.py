@@ -95,6 +95,7 @@ def test_table_with_unreadable_ranges_is_rejected(text: str, reason: str) -> Non
         starts("a.mp4", "export")
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("is_list", [True, False])
 @pytest.mark.parametrize(
     ("times", "cause"),

@@ -105,6 +105,7 @@ def test_sample_rate_and_channels_can_change_mid_stream(tmp_path: Path, small_vg
     assert differences[:5].max() < 1e-3  # in higher bands the decoder's dither differs each time
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("rate", [8000, 11_025, 16_000, 44_100, 48_000, 192_000])
 def test_resampling_loses_no_samples(tmp_path: Path, small_vggish: Load, rate: int) -> None:
     least = -(-975 * rate // 1000)

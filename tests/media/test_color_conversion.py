@@ -84,6 +84,7 @@ def test_tagged_colors_match_ffmpeg(tmp_path: Path, name: str) -> None:
     assert (np.abs(by_default).max() > 0) == (matrix != "bt601")
 
 
+@pytest.mark.sample(quick=1)
 @needs_ffmpeg
 @pytest.mark.parametrize("pix_fmt", PIXELS)
 def test_full_and_limited_range_are_respected(tmp_path: Path, pix_fmt: str) -> None:

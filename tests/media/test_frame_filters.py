@@ -99,6 +99,7 @@ FILES: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", FILES)
 def test_square_pixels_match_libavfilter(tmp_path: Path, name: str) -> None:
     path = write(tmp_path / name, **FILES[name])
@@ -116,6 +117,7 @@ def test_square_pixels_match_libavfilter(tmp_path: Path, name: str) -> None:
         assert np.array_equal([rgb for _, _, rgb in square], expected)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", FILES)
 def test_deinterlacing_matches_libavfilter(tmp_path: Path, name: str) -> None:
     path = write(tmp_path / name, **FILES[name])

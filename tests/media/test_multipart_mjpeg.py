@@ -12,6 +12,7 @@ from video_features import extract, plan
 pytestmark = pytest.mark.usefixtures("installed_families")
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("missing_bytes", [0, 4, 12, 300])
 def test_extraction_total_and_dry_run(tmp_path: Path, missing_bytes: int) -> None:
     data = ffmpeg("-f lavfi -i testsrc2=s=64x48:r=25:d=2 -c:v mjpeg -pix_fmt yuvj420p -f mpjpeg -")

@@ -161,6 +161,7 @@ def test_packed_b_frames_in_matroska(path, tmp_path):
         np.testing.assert_array_equal(list(video), expected[50:])
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv"])
 @pytest.mark.parametrize("fps", [Fraction(30), Fraction(30_000, 1001), Fraction(240), Fraction(3, 10)])
 def test_rounded_time_means_the_frame_that_it_was_computed_from(name, fps, tmp_path):

@@ -184,6 +184,7 @@ def busy_in_the_middle(status: int, retry_after: str, clock: Clock, video: bytes
     return answer
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("status", [429, 503])
 @pytest.mark.parametrize("form", IN_40_SECONDS)
 @pytest.mark.parametrize("busy", [busy_at_first, busy_in_the_middle])

@@ -168,6 +168,7 @@ def test_few_of_16_bits(tmp_path: Path, name: str, bits: int) -> None:
     assert not warnings_of(path, bit_depth=bits)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["gray.mkv", "pgm", "ppm", "color.tif"])
 def test_all_16_bits(tmp_path: Path, name: str) -> None:
     content = write_deep(path := tmp_path / name, 16)
@@ -310,6 +311,7 @@ def test_crop_comes_before_rotation_and_resizing(tmp_path: Path) -> None:
     assert read(path, container_crop=True, shorter_side=16).shape == (2, 24, 16, 3)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(("width", "warning"), [((64, 1), ""), ((64, 0), ""), ((80, 1), "does not fit")])
 def test_empty_or_invalid_crop_is_ignored(tmp_path: Path, width: tuple[int, int], warning: str) -> None:
     path = encode(tmp_path / "a.mp4", SCENE[None], "rgb24", "-c:v libx264")

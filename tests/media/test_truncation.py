@@ -72,6 +72,7 @@ def seconds_of(path: Path) -> tuple[float, tuple[str, ...]]:
         return float(sum(lengths)), source.warnings.texts()
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", CASES)
 def test_complete_file_is_read_despite_a_wrong_duration(tmp_path: Path, name: str) -> None:
     write, overstate = CASES[name]

@@ -267,6 +267,7 @@ def test_module_and_extractor_do_not_affect_each_other():
         assert_close(used.extract(FRAMES, source_fps=4), make_module().eval()(PIXELS / 255))
 
 
+@pytest.mark.slow
 def test_outputs_are_tied_to_weights_structure_and_transform():
     def rotate(degrees):
         return lambda image: image.rotate(degrees)

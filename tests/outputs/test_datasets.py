@@ -69,6 +69,7 @@ def test_videos_are_packed_into_one_shard(format: str, output: Path | str) -> No
     check(iter_features(output), given | more)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_interruption_loses_no_finished_video(format: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     given = videos(4)
@@ -119,6 +120,7 @@ def test_shards_have_a_size_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     check(iter_features(tmp_path), given)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("dtype", ["float32", "float16", "int8"])
 def test_formats_convert_into_each_other(dtype: str, tmp_path: Path) -> None:
     given = videos(4)
@@ -245,6 +247,7 @@ def test_safetensors_library_reads_the_shards(tmp_path: Path) -> None:
             assert np.array_equal(arrays[f"{name}/{key}"], tensors[f"{name}/{key}"].numpy())
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_truncated_shard_is_recomputed(format: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     given = videos(3)

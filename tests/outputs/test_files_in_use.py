@@ -38,6 +38,7 @@ def deny(monkeypatch: pytest.MonkeyPatch, folder: Path, winerror: int | None, ti
     return pauses
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("installed_families")
 @pytest.mark.parametrize("winerror", [5, 32])  # ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION
 def test_outputs_are_written_and_replaced(

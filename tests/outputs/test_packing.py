@@ -76,6 +76,7 @@ def test_damaged_shard_is_set_aside(tmp_path: Path) -> None:
     check(iter_features(tmp_path), given)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("share", [0.2, 0.7, 0.99])
 def test_tar_truncated_anywhere_is_recomputed(share: float, tmp_path: Path) -> None:
     extracted(given := videos(8), tmp_path, "webdataset")
@@ -114,6 +115,7 @@ def test_video_rewritten_during_packing_keeps_its_new_version(
     assert not list((tmp_path / "colour" / "unpacked").rglob("*.safetensors"))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_after_an_interrupted_overwrite_the_new_version_is_read(format: str, tmp_path: Path) -> None:
     extracted(given := videos(3), tmp_path, format)
@@ -160,6 +162,7 @@ def test_two_formats_in_one_folder_do_not_mix(tmp_path: Path) -> None:
     assert files(tmp_path) == ["colour/colour-00000.parquet", "colour/colour-00000.safetensors"]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_features_are_read_while_a_run_packs_them(format: str, tmp_path: Path) -> None:
     extract_without_packing(given := videos(4), tmp_path, format)

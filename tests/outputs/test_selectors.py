@@ -42,6 +42,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("name", "model"),
     [

@@ -83,6 +83,7 @@ def test_empty_videos_and_key_order_do_not_decide_the_schema(format, num_runs, t
         assert (sizes.to_pylist(), sizes.type) == ([3, 6], pa.int64())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", TABLES)
 def test_interrupted_promotion_is_completed(format, tmp_path, monkeypatch):
     numbers = [1, 2, 0.5]

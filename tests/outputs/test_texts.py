@@ -79,6 +79,7 @@ def test_words_are_saved_resumed_and_converted(format: str, recordings: list[Pat
         check_saved(tmp_path / target)
 
 
+@pytest.mark.slow
 def test_other_libraries_read_the_words(recordings: list[Path], tmp_path: Path) -> None:
     h5py = require("h5py")
     for format in FORMATS:
@@ -147,6 +148,7 @@ def test_analysis_of_embeddings_refuses_or_skips_speech(recordings: list[Path], 
         compare(tmp_path, tmp_path, feature="speech")
 
 
+@pytest.mark.slow
 def test_replies_of_a_ray_worker_have_the_words(
     recordings: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -33,6 +33,7 @@ def save(inputs: object, **settings: object) -> list[str]:
     return [outcome.location for outcome in outcomes]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_printed_paths(format: str) -> None:
     options = f"-o out --format {format} --layout mirror --input-root videos --device cpu".split()

@@ -55,6 +55,7 @@ def test_invalid_input_type_is_rejected() -> None:
             extract(value, "timm", **LITE0)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_tensor_is_accepted_as_an_array() -> None:
     frames = np.random.default_rng(0).integers(0, 256, (2, 40, 40, 3), np.uint8)
     tensor: Any = torch.from_numpy(frames)
@@ -178,6 +179,7 @@ def test_timestamps_are_native_by_default_and_regular_with_extraction_fps(tmp_pa
     assert np.allclose(ticks.values["timm"], every.values["timm"][[2, 4, 4, 4]], rtol=0, atol=1e-4)
 
 
+@pytest.mark.slow
 def test_extraction_total(bikes: Path) -> None:
     features = load("timm", extraction_total=3, **LITE0).extract(bikes)
     assert features.fps == pytest.approx(0.3)
@@ -259,6 +261,7 @@ def test_clip_chooses_among_texts_by_default_kinetics_400(tmp_path: Path) -> Non
     assert sum(entry.probability for entry in features.predictions["clip"][0].classes) == pytest.approx(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["deit_tiny_distilled_patch16_224", "mobilenetv3_small_050", "convnext_atto"])
 def test_timm_logits_match_the_full_model(name: str) -> None:
     torch.manual_seed(0)
@@ -271,6 +274,7 @@ def test_timm_logits_match_the_full_model(name: str) -> None:
         assert torch.allclose(features, model(batch), atol=1e-5) and features.std() > 0
 
 
+@pytest.mark.slow
 def test_labels_follow_the_pretraining_tag() -> None:
     for name, classes, expected in [
         ("vit_tiny_patch16_224.augreg_in21k", 21843, "unicycle"),

@@ -209,6 +209,7 @@ def test_read_only_disk_is_named_as_the_cause(root, monkeypatch):
         extract_colour()
 
 
+@pytest.mark.slow
 def test_status_and_dry_run_agree_on_deleted_predictions():
     write("v/a.avi", "v/b.avi")
     settings = {"model": "tf_efficientnet_lite0", "show_pred": True, "runtime": "torch"}

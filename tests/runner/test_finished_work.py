@@ -41,6 +41,7 @@ def run_in_lockstep(monkeypatch, permits, video, model, **settings):
     return [seconds for seconds in dict.fromkeys(reported) if seconds < 3]
 
 
+@pytest.mark.slow
 def test_clips_count_when_they_are_computed(video, monkeypatch):
     permits = threading.Semaphore(0)
     call = ModelRunner.__call__

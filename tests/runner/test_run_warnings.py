@@ -136,6 +136,7 @@ def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, video
     assert extract(videos, "pixels", output="out", overwrite=True).run().done == 3
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 @pytest.mark.parametrize("is_array", [False, True])
 def test_video_with_other_settings(
@@ -178,6 +179,7 @@ def test_overwrite_ignores_the_copy_under_a_former_name(caplog: pytest.LogCaptur
     assert collect_warnings(caplog, "z.mp4", overwrite=True) == []
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("first", "second"),
     [

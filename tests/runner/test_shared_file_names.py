@@ -36,6 +36,7 @@ def test_run_reports_once_that_a_name_is_taken(caplog: pytest.LogCaptureFixture)
     assert "as run2/a," in warning and str(Path("run1/a.avi")) in warning
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", ["npy", "parquet"])
 @pytest.mark.parametrize("through_index", [False, True])
 def test_name_that_fits_several_videos_warns(

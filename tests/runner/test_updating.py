@@ -393,6 +393,7 @@ def test_metadata_names_the_file_that_was_decoded(step: str, monkeypatch: pytest
     assert_values_match_digests()
 
 
+@pytest.mark.sample(quick=1)
 def test_features_that_were_listed_are_not_paired_with_other_arrays(destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2)
     extract_colour(**destination)
@@ -710,6 +711,7 @@ def test_prune_keeps_the_outputs_of_a_renamed_video_that_failed() -> None:
     assert to_content(load_features("out", video="a").embeddings[0]) == 1
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("change", ["unmount", "rename"])
 def test_prune_looks_at_the_folder_as_it_is_after_the_extraction(change: str, destination: dict[str, str]) -> None:
     write(v__a=1, v__b=2)

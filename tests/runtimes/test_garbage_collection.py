@@ -15,6 +15,7 @@ class Cycle:
         self.itself = self
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_own", [True, False])
 def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
     monkeypatch.setattr(garbage_collection, "is_own_process", lambda: is_own)

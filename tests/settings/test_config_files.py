@@ -93,6 +93,7 @@ def follow_suggestion(message):
     return run_cli(*shlex.split(command)[1:]).stdout
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("features", ["r21d", "siglip", "my model.py", "my model.py:Mine", "my model.py,r21d"])
 def test_unknown_setting_suggests_a_command_that_works(features, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

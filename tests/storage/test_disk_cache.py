@@ -100,6 +100,7 @@ def test_library_without_a_version_disables_caching(package: Package) -> None:
     assert package.calls == ["3", "3"]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("damage", ["cut", "empty", "byte", "list", "number", "other key", "not text"])
 def test_corrupt_entry_is_recomputed(package: Package, damage: str) -> None:
     package.square(3)
@@ -172,6 +173,7 @@ def test_cache_without_write_permission_is_bypassed(package: Package, unwritable
     assert list(unwritable.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_processes_share_the_cache(package: Package) -> None:
     command = [sys.executable, "-c", "import counted; print(counted.square(3)['square'])"]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(SOURCE), str(package.folder)])}

@@ -99,6 +99,7 @@ def test_file_lock_is_released_although_a_forked_process_has_its_file_open(tmp_p
         os.close(write_end)
 
 
+@pytest.mark.slow
 def test_special_characters_in_names_are_literal(storage: Storage) -> None:
     allowed = list(filter(is_allowed_name, NAMES))
     names = {f"{folder}/{name}": f"{folder}{name}".encode() for folder in ("f", "f/g [h]") for name in allowed}

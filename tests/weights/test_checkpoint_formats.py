@@ -188,6 +188,7 @@ def test_pickled_module_is_rejected_by_name(write, tmp_path):
         read_checkpoint(write(torch.nn.Linear(2, 2), tmp_path / "model.pt"))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("write", WRITERS)
 def test_every_truncation_is_refused(write, tmp_path):
     path = write(small_state(), tmp_path / "model.pt")

@@ -32,6 +32,7 @@ SMALL_CLIP = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("suffix", "value"), [(".pth", float("nan")), (".safetensors", float("-inf"))])
 def test_non_finite_value_is_reported_with_its_key(tmp_path: Path, suffix: str, value: float) -> None:
     state = synthetic_weights.state_dict("resnet", "resnet18")
@@ -43,6 +44,7 @@ def test_non_finite_value_is_reported_with_its_key(tmp_path: Path, suffix: str, 
         load("resnet", model="resnet18", weights=path)
 
 
+@pytest.mark.slow
 def test_timm_weights_under_other_names_are_checked(tmp_path: Path) -> None:
     state = timm.create_model("vit_tiny_patch16_224").state_dict()
     state["norm.weight"][0] = float("nan")

@@ -40,6 +40,7 @@ def weights_command(*arguments: str) -> str:
     return result.stdout
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("feature", "name", "commit"),
     [

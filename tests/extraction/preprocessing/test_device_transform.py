@@ -81,6 +81,7 @@ def test_matches_cpu_for_any_image_size(name: str, height: int, width: int) -> N
         assert_equal(TRANSFORMS[name], list(iter_frames(source)))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("name", ["bikes", "bigbuckbunny", "carphone_pristine"])
 def test_matches_cpu_on_real_videos(name: str) -> None:
     with open_source(packaged_video(name)) as source:

@@ -142,6 +142,7 @@ def video(tmp_path: Path) -> Path:
     return write_video(tmp_path / "a.mp4", numbered(100))
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("start", "end", "frames", "times"),
     [

@@ -74,6 +74,7 @@ def test_other_subtitles_are_kept_unless_overwritten(tmp_path: Path) -> None:
     assert file.read_bytes() == SRT.encode()
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", ["csv", "json", "parquet"])
 def test_sentences_and_words_are_segment_tables(format: str, tmp_path: Path) -> None:
     video = transcribe(tmp_path, SPOKEN)

@@ -332,6 +332,7 @@ def test_recipes_on_the_command_line(recipe: Path, video: Path) -> None:
 SMALL_MODEL = "feature: timm\ntimm: {model_name: tf_efficientnet_lite0, resize: 32, crop_size: 32, runtime: torch}\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frames", [8, 11])
 def test_full_steps_transposed_in_a_portable_pickle(frames: int, recipe: Path, tmp_path: Path) -> None:
     recipe.write_text(

@@ -184,6 +184,7 @@ def test_certificates_of_pip_are_trusted(
         assert download(url) == BODY
 
 
+@pytest.mark.sample(quick=1)
 def test_certifi_is_trusted_if_python_has_no_certificates(
     download: Callable[[str], bytes], authority: tuple[trustme.CA, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -192,6 +193,7 @@ def test_certifi_is_trusted_if_python_has_no_certificates(
         assert download(url) == BODY
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("download", ["weights", "hub", "video"], indirect=True)
 @pytest.mark.parametrize("fault", ["unknown authority", "other host"])
 @pytest.mark.skipif(IS_WINE, reason="Wine's certificate store accepts any certificate")
