@@ -25,7 +25,7 @@ LIBRARIES = {"torch", "torchvision", "timm", "open_clip"}
 BUILT = {
     name: {key: value for key, value in family.variants[0].settings.items() if key in ("model_name", "post_process")}
     for name, family in FAMILIES.items()
-    if family.variants
+    if family.variants and name != "videomae_v2"  # its labels need a download
 }
 BUILD = """
 import json, sys
