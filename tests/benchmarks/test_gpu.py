@@ -81,7 +81,15 @@ if part == "raft":
 time.sleep(60 * (part == "pwc"))
 """
 RUN = Run("bf16", 0.0042, 8000, 2468, 1234, 49.4, {"decoding": 0.7, "the model": 0.2}, 1500, Utilization(0.15, 0))
-TINY = Case("tiny", "tiny", "timm", 0.08, {"model_name": "test_resnet", "batch_size": 2}, {"": ("timm", "test_resnet")})
+TINY = Case(
+    name="tiny",
+    feature="timm",
+    label="tiny",
+    end_seconds=0.08,
+    trial_seconds=0.08,
+    settings={"model_name": "test_resnet", "batch_size": 2},
+    checkpoints={"": ("timm", "test_resnet")},
+)
 encode_sample_once = cache(gpu_parts.encode_sample)
 
 
