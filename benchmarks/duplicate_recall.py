@@ -101,7 +101,7 @@ def measure(run: Path) -> list[str]:
         f"{is_found.mean():.2f}",
         *(f"{is_found[kinds[copies] == kind].mean():.2f}" for kind in COPIES),
         str(len(pairs)),
-        str(sum(pair.video.rpartition("-")[0] != pair.twin.rpartition("-")[0] for pair in pairs)),
+        str(sum(pair.path.rpartition("-")[0] != pair.match_path.rpartition("-")[0] for pair in pairs)),
     ]
 
 

@@ -48,7 +48,7 @@ def measure_ratios(model: str, runtime: Any) -> list[str]:
 def main() -> None:
     models = sys.argv[1:] or MODELS
     rows = [(model, runtime, *measure_ratios(model, runtime)) for model in models for runtime in ("torch", "openvino")]
-    print_table(("model", "runtime", *SELECTIONS), rows, "torch", "openvino")
+    print_table(("model", "runtime", *SELECTIONS), rows)
 
 
 if __name__ == "__main__":

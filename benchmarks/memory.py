@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 import torch
 from harness import print_table
-from model_cases import LITE0, loop_stream
+from model_cases import loop_stream
 from saved_runs import read_memory_mb
 
 from video_features import extract
@@ -30,6 +30,7 @@ from video_features.cli.demo import packaged_video
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from support.models import synthetic_weights
+from support.models.family_cases import LITE0
 from support.models.random_checkpoints import save_random, small_vjepa2, small_wavlm
 
 ALLOWED_GROWTH_MB, ALLOWED_PEAK_MB = 50, 2000

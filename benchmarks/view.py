@@ -18,6 +18,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
+from itertools import cycle
 from pathlib import Path
 from statistics import median
 
@@ -39,7 +40,7 @@ def median_seconds(work: Callable[[], object]) -> float:
 
 def measure(outputs: Path, videos: int, page: Page) -> dict[str, float]:
     """Return the measurements by label, in milliseconds or megabytes."""
-    names = (f"video{number:04d}" for number in np.random.default_rng(0).permutation(videos))
+    names = cycle(f"video{number:04d}" for number in np.random.default_rng(0).permutation(videos))
     reading_seconds, _ = time_call(lambda: [features.values["resnet"].sum() for features in iter_features(outputs)])
     seconds = {
         "`load_features` of one video": median_seconds(lambda: load_features(outputs, video=next(names))),

@@ -74,7 +74,8 @@ def run_i3d(weights: Path, video: str) -> Iterator[Tensor]:
 
 
 def run_raft(weights: Path, video: str) -> Iterator[Tensor]:
-    from video_features.models.raft.modeling_raft import compute_padding, to_princeton_name
+    from video_features.models.raft import compute_padding
+    from video_features.models.raft.modeling_raft import to_princeton_name
 
     model = load_weights(models.optical_flow.raft_large(), weights, to_princeton_name)
     for pair in read_clips(video, 2, 1):

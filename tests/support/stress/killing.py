@@ -96,7 +96,7 @@ def _work(videos: list[Path], out: Path | str, format: str, environment: dict[st
     from video_features import extract
     from video_features.outputs.datasets import packer
 
-    packer.MAX_SHARD_VIDEOS = packer.MAX_SHARD_VIDEOS = VIDEOS_PER_SHARD
+    packer.MAX_SHARD_VIDEOS = VIDEOS_PER_SHARD
     os.environ.update(environment)  # the fork server may have an older environment
     for _ in extract(videos, "trouble", output=out, format=f"save_{format}", device="cpu"):
         pass
