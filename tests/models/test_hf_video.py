@@ -23,8 +23,10 @@ from support.models.pooling import check_pooled_norm
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
+from video_features.extraction.inference.fast_mode import FP16_MODELS
 from video_features.models import hf_video
 from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
+from video_features.models.loading import build_extractor
 
 transformers = pytest.importorskip("transformers")
 
@@ -517,3 +519,13 @@ def test_pooling_keeps_unit_length_of_videoprism(
 ) -> None:
     path = write_video(tmp_path / "a.mp4", np.concatenate([frames[:8, :, :36], frames[:8, :, :36] // 4]))
     check_pooled_norm("hf_video", path, 0.64, tmp_path, model=str(checkpoint("videoprism")), fps=25)
+
+
+@pytest.mark.parametrize(
+    ("name", "pool", "uses_fp16"), [("xclip", None, True), ("vjepa2", "mean", True), ("vjepa2", "tokens", False)]
+)
+def test_fast_uses_fp16_for_the_default_output(checkpoint, monkeypatch, name, pool, uses_fp16):
+    folder = Path(checkpoint(name))
+    monkeypatch.setitem(FP16_MODELS, "hf_video", (folder.name,))
+    extractor = build_extractor("hf_video", {"model_name": str(folder), "pool": pool, "fast": True})
+    assert ("fp16" in extractor.fast_choices.formats) == uses_fp16

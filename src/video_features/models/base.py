@@ -126,6 +126,8 @@ class ModelFamily(ABC):
     predicts: bool = False
     # Whether the model may read a video's other columns, when the videos are listed in a table such as a CSV file.
     vf_uses_columns: ClassVar[bool] = False
+    # The value that the family fills in for `pool` if the user gives none.
+    vf_default_pool: str | None = None
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -405,7 +407,7 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
     is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)
     selection = OutputSelection.from_settings(model.settings, redeclared=streams[0].vf_structure.redeclared)
-    if is_measured and not model.settings.weights and selection.is_default:
+    if is_measured and not model.settings.weights and selection == OutputSelection(pool=model.vf_default_pool):
         formats.append("fp16")
     return formats
 

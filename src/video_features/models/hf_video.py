@@ -204,6 +204,7 @@ class HfVideo(TransformersModel, ClipModel):
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
+        self.vf_default_pool = self.traits.default_pool
         # For an unknown architecture, the default output is a guess, unless the user has selected the output.
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
