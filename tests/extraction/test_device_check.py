@@ -1,4 +1,4 @@
-"""MPS is compared with the CPU when it is the default device. Here it computes on the CPU, with planted faults."""
+"""MPS is compared with the CPU before it is used. Here it computes on the CPU, with planted faults."""
 
 from __future__ import annotations
 
@@ -121,6 +121,16 @@ def test_requested_mps_is_checked_but_not_replaced(mac: Mac, caplog: pytest.LogC
     mac.can_allocate = False
     with pytest.raises(RuntimeError, match="out of memory"):
         extract_colour(device="mps")
+
+
+class Noise(torch.nn.Module):
+    def forward(self, frames: torch.Tensor) -> torch.Tensor:
+        return torch.randn(len(frames), 3)
+
+
+def test_requested_mps_is_not_blamed_for_a_random_model(mac: Mac, caplog: pytest.LogCaptureFixture) -> None:
+    load(Noise(), runtime="torch", device="cpu").load_on(devices.choose_device("mps"))
+    assert mac.loads == ["cpu", "mps"] and "wrong values" not in caplog.text
 
 
 def test_default_device_of_a_worker_process_is_checked(mac: Mac) -> None:

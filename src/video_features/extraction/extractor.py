@@ -263,6 +263,9 @@ class Extractor:
         """
         if device.type != "mps" or not self.all_streams():
             return self._load_models(device)
+        # A model that is random, or rejects generated inputs, would fail the comparison on any device.
+        if not device.is_provisional and not self.vf_is_deterministic:
+            return self._load_models(device)
         self.placement(device)  # raises for invalid settings, before the slow comparison with the CPU
         # The number of threads cannot change once the comparison has run a model, so set it first.
         use_all_cores()
