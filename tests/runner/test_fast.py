@@ -16,12 +16,14 @@ from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
 from video_features.extraction.inference.fast_mode import FP16_MODELS
+from video_features.models.loading import add_segmenting_features
 from video_features.runner import progress
 from video_features.runtimes import devices, model_runner
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU, Device
 from video_features.runtimes.nvidia import NvidiaGpu
 from video_features.runtimes.pytorch import TorchRuntime
+from video_features.settings import VisualSettings
 
 transformers = pytest.importorskip("transformers")
 
@@ -153,6 +155,21 @@ def test_tf32_is_recorded_and_resumes_like_any_choice_of_fast(vit, videos, tmp_p
     assert recorded == [False, True, False]
 
 
+def test_saved_config_leaves_tf32_to_fast(vit, videos, tmp_path, use_gpu):
+    use_gpu(A100)
+    list(extract(videos[:1], vit, pool="mean", device="cuda", fast=True, output=tmp_path / "out"))
+    (config,) = tmp_path.rglob("*.yaml")
+    arguments = ["extract", "--config", config, videos[1], "--device", "cuda", "-o", tmp_path / "out"]
+    assert CliRunner().invoke(cli, list(map(str, arguments))).exit_code == 0
+    assert load_features(tmp_path / "out", video="b").record["settings"]["tf32"]
+
+
+@pytest.mark.parametrize(("segments", "segmenter"), [("shots", "shots"), ("sentences", "speech")])
+def test_added_segmenter_inherits_fast(segments, segmenter):
+    features = add_segmenting_features({"resnet": VisualSettings(fast=True, segments=segments)})
+    assert features[segmenter].fast
+
+
 def test_overflow_is_not_saved_and_names_the_precision(measured_vit, videos, tmp_path, use_gpu, monkeypatch):
     use_gpu(T4)
     monkeypatch.setattr(TorchRuntime, "forward", lambda _, rows: (np.full((len(rows), 16), np.inf, np.float32), None))
@@ -162,7 +179,7 @@ def test_overflow_is_not_saved_and_names_the_precision(measured_vit, videos, tmp
 
 
 @pytest.mark.parametrize(
-    ("gpu", "options", "hints"), [(A100, [], 1), (A100, ["--fast"], 0), (A100, ["--precision", "fp16"], 0), (T4, [], 0)]
+    ("gpu", "options", "hints"), [(A100, [], 1), (A100, ["--fast"], 0), (A100, ["--precision", "fp32"], 0), (T4, [], 0)]
 )
 def test_command_offers_idle_tensor_cores(gpu, options, hints, vit, videos, tmp_path, use_gpu, caplog):
     use_gpu(gpu)

@@ -52,7 +52,10 @@ log = logging.getLogger(__name__)
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
 
 # When `shots` or `speech` is added automatically, it copies these settings from the feature that needs its segments.
-INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
+INHERITED_SETTINGS = {
+    SHOTS: ("fast", "runtime", "video_stream", "decoder"),
+    SPEECH: ("fast", "runtime", "audio_stream"),
+}
 
 
 class LoadArguments(NamedTuple):

@@ -76,6 +76,9 @@ class Job:
 
     def suggest_tensor_cores(self) -> None:
         """Log a hint if `fast` would use tensor cores that this run leaves idle."""
+        given = {name.rpartition(".")[2] for name in self.prepared.request.given_settings}
+        if given & {"precision", "tf32"}:  # `fast` keeps these, also if they come from a saved config
+            return
         gpus = [device for device in self.prepared.devices if device.type == "cuda"]
         for extractor, gpu in product(self.prepared.decider.extractors, gpus):
             if is_fast(extractor.settings) or extractor.settings.tf32:

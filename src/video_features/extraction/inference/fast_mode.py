@@ -77,8 +77,13 @@ class FastChoices:
 
     @property
     def setting_names(self) -> list[str]:
-        """The settings that are changed on some device."""
-        return [*self.values, *(setting for name in self.formats for setting in FORMAT_SETTINGS[name])]
+        """The settings that must be left unset for `fast` to make these choices again."""
+        names = list(self.values)
+        if self.formats:  # a given precision also rules out TF32
+            names.append("precision")
+        if "tf32" in self.formats:
+            names.append("tf32")
+        return names
 
     def without_half_precision(self) -> FastChoices:
         return replace(self, formats=tuple(name for name in self.formats if name == "tf32"))
