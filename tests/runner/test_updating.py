@@ -984,8 +984,41 @@ def test_interrupted_overwrite_hides_outdated_outputs_and_resumes() -> None:
         patch.setattr("video_features.runner.job.remove_outdated_outputs", lambda prepared: None)
         extract_colour(frame_step=2, overwrite=True)
     assert len(open_index("out").load("v/a.avi")) == 1
+    write(w__unrelated=2)
+    extract_colour("w", frame_step=2, overwrite=True)
+    assert Path("out/colour/a_colour.npy").exists()
     extract_colour(frame_step=2, overwrite=True)
     assert not list(Path("out/colour").glob("a_*"))
+
+
+def test_overwrite_of_a_renamed_video_keeps_its_other_ids() -> None:
+    write(v__a=1)
+    extract_colour([Video("v/a.avi"), Video("v/a.avi", id="a_dense")])
+    Path("v/a.avi").rename("v/b.avi")
+    extract_colour("v/b.avi", frame_step=2, overwrite=True)
+    assert sorted(path.name for path in Path("out/colour").glob("*_colour.npy")) == [
+        "a_dense_colour.npy",
+        "b_colour.npy",
+    ]
+    assert sorted(map(len, iter_features("out"))) == [1, 2]
+
+
+def test_overwrite_of_a_copy_keeps_the_outputs_of_an_unmounted_original() -> None:
+    write(v__a=1, w__copy=1)
+    extract_colour()
+    Path("v").rename(".unmounted")
+    Path("v").mkdir()
+    extract_colour("w", frame_step=2, overwrite=True)
+    assert Path("out/colour/a_colour.npy").exists()
+
+
+def test_segments_of_a_renamed_video_hide_no_output() -> None:
+    write(v__a=1)
+    extract_colour()
+    Path("v/a.avi").rename("v/b.avi")
+    Path("parts.csv").write_text("path,start_seconds,end_seconds\nb,0,0.01\n")
+    extract_colour(segments="parts.csv")
+    assert sorted(map(len, iter_features("out"))) == [1, 2]
 
 
 def test_repair_of_a_renamed_video_keeps_its_former_path() -> None:

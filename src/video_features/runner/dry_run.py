@@ -251,7 +251,8 @@ class DryRun:
         index = self._folder.open_index()
         outdated, pruned = [], []
         if self._run.overwrite:
-            outdated = decide_outdated_removals(index, self._folder.decider.provenance.values())
+            scope = PruneScope(index, self._folders, self._run)
+            outdated = decide_outdated_removals(index, scope, self._folder.decider)
             index = self._simulate_removals(outdated, index)
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))

@@ -37,7 +37,8 @@ def remove_outdated_outputs(prepared: PreparedRun) -> None:
     if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
         return
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
-    removals = decide_outdated_removals(index, prepared.decider.provenance.values())
+    scope = PruneScope(index, prepared.inputs.folders, prepared.run)
+    removals = decide_outdated_removals(index, scope, prepared.decider)
     if removals:
         _remove(prepared, removals, is_file_gone)
 

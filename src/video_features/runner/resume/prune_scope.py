@@ -54,6 +54,12 @@ def is_file_gone(source: SavedSource) -> bool:
     return state is not FileState.UNKNOWN
 
 
+def has_left_its_folder(source: SavedSource) -> bool:
+    """Return whether a file is gone from a folder that still has files, so that no unmounted disk can explain it."""
+    folder = Path(get_holding_file(source.path)).parent
+    return is_file_gone(source) and not _is_empty(folder)
+
+
 class PruneScope:
     """Limits pruning to videos that were in the run's input folders, or in a former location of these folders."""
 

@@ -70,7 +70,7 @@ from .conflicts import (
     describe_source_conflict,
 )
 from .known_videos import KnownVideos
-from .prune_scope import PruneScope
+from .prune_scope import PruneScope, has_left_its_folder
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 
 log = logging.getLogger(__name__)
@@ -190,6 +190,7 @@ class UpdateDecider:
         self.fingerprints = LegacyFingerprints(sink.storage)
         self.legacy = LegacyChecker(run.source_fps)
         self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance, self.legacy)
+        self.moved_paths = set[str]()  # the current paths of the moved videos that get new outputs
 
     @property
     def reuses_copies(self) -> bool:
@@ -198,7 +199,10 @@ class UpdateDecider:
 
     def decide(self, task: Task) -> Decision:
         decision = self.avoid_taken_name(self.look_up(task))
-        return _keep_former_paths(self._reuse_other_outputs(decision))
+        decision = _keep_former_paths(self._reuse_other_outputs(decision))
+        if decision.task.former_paths:
+            self.moved_paths.add(decision.task.fingerprint.identity.address)
+        return decision
 
     def look_up(self, task: Task) -> Decision:
         """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
@@ -588,12 +592,13 @@ class Removal:
         return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
 
 
-def decide_outdated_removals(index: OutputIndex, provenances: Iterable[Provenance]) -> list[Removal]:
+def decide_outdated_removals(index: OutputIndex, scope: PruneScope, decider: UpdateDecider) -> list[Removal]:
     """Return what `overwrite` replaces besides a video's own outputs: those under its former names.
 
-    An output is removed only if the video now has an output with other settings, which are among `provenances`.
+    An output is removed only if the video now has an output with the run's settings in its place. Also, the run must
+    have extracted the video, or have scanned the folder that the video has left.
     """
-    run_settings = set(map(describe_settings, provenances))
+    run_settings = set(map(describe_settings, decider.provenance.values()))
     moved = [position for position, output in enumerate(index.listing.outputs) if output.entry.former_paths]
     removals = []
     for video in index.listing.list_videos(moved):
@@ -601,7 +606,9 @@ def decide_outdated_removals(index: OutputIndex, provenances: Iterable[Provenanc
         written = [output for output in current if describe_settings(output.metadata.provenance) in run_settings]
         for source in video.sources:
             outdated = [output for output in source.outputs if any(outdates(new, output) for new in written)]
-            if source.is_former and outdated:
+            if not source.is_former or not outdated:
+                continue
+            if (video.path in decider.moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
                 removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
     return removals
 

@@ -22,7 +22,8 @@ from pathlib import Path
 
 from ....errors import MediaError, is_access_error
 from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
-from ....media.identification.identity import identify
+from ....media.identification.identity import get_stem, identify
+from ....media.sources.image_folders import is_series_path
 from ....media.sources.source_paths import stat_source
 from ....media.timeline.segments import Segment
 from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
@@ -30,7 +31,7 @@ from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
-from ...file_names import get_model_folder
+from ...file_names import DIGEST_DIGITS, get_model_folder, shorten_stem
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
@@ -483,10 +484,18 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
             former_paths = [path for path in original.metadata.source.known_paths if path != video.path]
             output = original.with_paths(video.path, former_paths)
             positions[output] = positions[original]
-        if any(_get_file_kind(newer) == _get_file_kind(output) or outdates(newer, output) for newer in newer_outputs):
+        if any(_supersedes(newer, output) for newer in newer_outputs):
             video.former_outputs.append(output)
         else:
             video.all_outputs.append(output)
+
+
+def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
+    """Return whether an output from after a rename hides an output from before it."""
+    if _get_file_kind(newer) == _get_file_kind(older):
+        return True
+    # With a segment table, a renamed video is extracted without `overwrite`, so the user may want both outputs.
+    return newer.metadata.source.segments is None and outdates(newer, older)
 
 
 def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
@@ -518,11 +527,29 @@ def outdates(newer: SavedOutput, older: SavedOutput) -> bool:
 
 
 def _get_destination(output: SavedOutput) -> Hashable:
-    """Return a key for the place in which a video has only one output: a model's folder, or a dataset in it."""
+    """Return a key for the place in which a video has only one output: its ID in a model's folder or dataset."""
     model_folder = get_model_folder(output.metadata.provenance)
     path = "/" + "/".join(split_path(str(output.files[0])))
     root, _, _ = path.rpartition(f"/{model_folder}/")
-    return root, model_folder, output.suffix if output.is_in_dataset else None
+    dataset = output.suffix if output.is_in_dataset else None
+    return root, model_folder, dataset, _find_given_id(output)
+
+
+def _find_given_id(output: SavedOutput) -> str | None:
+    """Return the ID that the user gave a video, or None if the output is named after the video's file."""
+    source = output.metadata.source
+    name = output.name.rpartition("/")[2]
+    time_range = "" if source.segment is None else r"_[\d.]+_[\d.]*"
+    path_hash = f"(-[0-9a-f]{{{DIGEST_DIGITS}}})?"
+    for path in source.known_paths:
+        parts = split_path(path)
+        file_name = parts[-2] if is_series_path(path) else parts[-1]  # a series is named after its folder
+        stem = get_stem(file_name)
+        # A folder of frames keeps its whole name, and a WebDataset member only its sample key.
+        for start in (stem, shorten_stem(stem), file_name, file_name.partition(".")[0]):
+            if re.fullmatch(re.escape(start) + time_range + path_hash, name):
+                return None
+    return name
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
