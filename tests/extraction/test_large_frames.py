@@ -22,7 +22,7 @@ from support.media.media_files import gray_frames, write_video
 from support.platforms import press_ctrl_c
 from video_features import SettingsError, extract
 from video_features._utils.signals import set_stop_condition, wait_for_result
-from video_features.extraction import Window, WithHead, as_clip, channels_first
+from video_features.extraction import ImageTransform, Window, WithHead, as_clip, channels_first
 from video_features.media.formats.stills import FrameArray
 from video_features.runtimes.memory_budget import get_memory_budget
 
@@ -64,12 +64,19 @@ def test_frame_above_the_limit_fails_with_its_size(tmp_path: Path, change: Calla
         assert outcome.status == "done"
 
 
-def test_extreme_sizes_fail_with_their_limit(tmp_path: Path, installed_families: None) -> None:
+def test_extreme_sizes_fail_with_their_limit(tmp_path: Path, change: Callable[..., None]) -> None:
+    change(preprocess=ImageTransform(resize=(224,), crop=(224, 224)))
     PIL.Image.new("RGB", (16_000, 2)).save(tmp_path / "thin.png")
     (tmp_path / "huge.pgm").write_bytes(b"P5 30000 30000 255 " + bytes(100))
     thin, huge = extract([tmp_path / "thin.png", tmp_path / "huge.pgm"], "colour")
-    assert "aspect ratio limit of 1000:1" in thin.reason
+    assert "enlarged to 401 megapixels, and the limit is 150" in thin.reason
     assert "the limit is 264 megapixels" in huge.reason
+
+
+def test_thin_frame_is_accepted_unless_it_is_enlarged(tmp_path: Path, installed_families: None) -> None:
+    PIL.Image.new("RGB", (16_000, 2), (1, 2, 3)).save(tmp_path / "thin.png")
+    (outcome,) = extract(tmp_path / "thin.png", "colour")
+    assert outcome.features.embeddings.tolist() == [[1, 2, 3, 2, 16_000]]
 
 
 @pytest.mark.parametrize(("limit", "least", "most"), [("2MB", 1, 1), ("5.8MB", 2, 3), (None, 4, COUNT)])

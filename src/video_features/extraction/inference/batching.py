@@ -17,7 +17,6 @@ import numpy as np
 from ..._utils.capture_lock import gpu_work
 from ...errors import MediaError
 from ...media import Frame
-from ...media.checks.frame_size import check_aspect_ratio
 from ...messages import Hint, Message, either
 from ...runtimes.base import Array, retained_bytes
 from ...runtimes.gpu_allocator import retry_with_spilling
@@ -118,14 +117,13 @@ def _preprocess_item(stream: Stream, item: InputItem) -> Array:
 
 
 def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
-    """Return the peak memory of the frames among the items. Raises MediaError if a single frame exceeds a limit."""
+    """Return the peak memory of the frames among the items. Raises MediaError if a single frame exceeds the limit."""
     limit = get_memory_budget().limit
     total = 0
     for item in items:
         if not isinstance(item, Frame) or item.size is None:
             continue
         height, width = item.size
-        check_aspect_ratio(height, width)
         needed = height * width * BYTES_PER_PIXEL
         if needed > limit:
             cause = Message(

@@ -24,6 +24,7 @@ import numpy as np
 import numpy.typing as npt
 import PIL.Image
 
+from ...media.checks.frame_size import check_enlarged_size
 from ...runtimes.thread_pools import single_threaded_opencv
 from .array_ops import Size, channels_first, crop_region, get_array_module
 
@@ -79,6 +80,7 @@ def resize_region(
         is_height_first = _pil_resizes_height_first(source, size)
         if is_array and (is_height_first or not _is_region_faster(source, size, region)):
             return crop_region(_resize_with_pil(images, size, interpolation), start, region)
+    check_enlarged_size(source, region)
     vertical, horizontal = (
         _get_axis_filter(source[axis], size[axis], start[axis], region[axis], interpolation, backend, scale)
         for axis in (0, 1)
@@ -100,6 +102,7 @@ def resize_region(
 
 
 def _resize_with_pil(pixels: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
+    check_enlarged_size(pixels.shape[-2:], size)
     image = PIL.Image.fromarray(pixels.transpose(1, 2, 0))
     return channels_first(np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()])))
 
@@ -107,6 +110,7 @@ def _resize_with_pil(pixels: npt.NDArray[np.uint8], size: Size, interpolation: s
 def _resize_with_opencv(image: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
     import cv2
 
+    check_enlarged_size(image.shape[-2:], size)
     flag = getattr(cv2, f"INTER_{interpolation.upper()}")
     with single_threaded_opencv():
         resized = cv2.resize(image.transpose(1, 2, 0), size[::-1], interpolation=flag)

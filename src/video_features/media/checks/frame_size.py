@@ -1,8 +1,9 @@
-"""Limits on the size and shape of a frame, which SECURITY.md documents."""
+"""Limits on the size of a frame, which SECURITY.md documents."""
 
 from __future__ import annotations
 
 import logging
+import math
 from io import BytesIO
 from typing import TYPE_CHECKING
 
@@ -13,15 +14,19 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-MAX_ASPECT_RATIO = 1000  # resizing the shorter side of such a frame to 224 already gives 50 megapixels
+MAX_ENLARGED_MEGAPIXELS = 150  # PIL needs about 1.5 GB for such a frame
 MAX_MEGAPIXELS = 264  # FFmpeg decodes up to 16,255 × 16,255 pixels
 IMAGE_HEADER_BYTES = 1 << 20  # a JPEG's size follows its metadata and thumbnails
 
 
-def check_aspect_ratio(height: int, width: int) -> None:
-    if max(height, width) > MAX_ASPECT_RATIO * min(height, width):
+def check_enlarged_size(source: tuple[int, ...], resized: tuple[int, ...]) -> None:
+    """Raise MediaError if resizing would make a frame huge, as for a thin strip. Sizes are (height, width)."""
+    num_pixels = math.prod(resized)
+    if num_pixels > max(math.prod(source), MAX_ENLARGED_MEGAPIXELS * 1e6):
+        height, width = source
         raise MediaError(
-            f"a frame of {width} × {height} pixels exceeds the aspect ratio limit of {MAX_ASPECT_RATIO}:1",
+            f"a frame of {width} × {height} pixels would be enlarged to {num_pixels / 1e6:,.0f} megapixels, "
+            f"and the limit is {MAX_ENLARGED_MEGAPIXELS}",
             hints=["crop or pad the video"],
         )
 
