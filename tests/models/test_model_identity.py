@@ -439,3 +439,22 @@ def test_analysis_accepts_a_legacy_folder_with_only_the_first_checkpoint():
     run(str(toy), "abc")
     with pytest.raises(OutputError, match="weights of toy/two"):
         find_duplicates("new", 0.999, against="out")
+
+
+class Shifted(nn.Module):
+    def __init__(self, path):
+        super().__init__()
+        self.path = path
+
+    def forward(self, frames):
+        return frames.mean((2, 3)) + float(Path(self.path).read_text())
+
+
+def test_analysis_refuses_a_module_whose_other_path_gives_other_results():
+    for name, shift in {"first": "1", "moved": "1", "other": "-500"}.items():
+        Path(f"{name}.txt").write_text(shift)
+        run(Shifted(f"{name}.txt"), "ab", name="toy", transform=lambda image: torch.ones(3, 2, 2))
+        Path("out").rename(name)
+    compare("first", "moved")
+    with pytest.raises(SettingsError, match="configuration"):
+        compare("first", "other")

@@ -67,6 +67,19 @@ def is_same_code(stored: Provenance, current: Provenance) -> bool:
     return not list_versions(stored).isdisjoint(list_versions(current) | current.linked_versions)
 
 
+def signatures_agree(stored: Provenance, current: Provenance) -> bool:
+    """Return whether a user's model still gives the stored results for fixed inputs. True if that cannot be checked.
+
+    A signature records a model's results for fixed test inputs. Legacy outputs have no signature. Signatures also
+    cannot be compared if `fast` has changed a setting other than the precision in only one of the two runs.
+    """
+    replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
+    if replaced_in_one - {"precision", "tf32"}:
+        return True
+    keys = stored.signatures.keys() & current.signatures.keys()
+    return all(current.signatures[key].agrees_with(stored.signatures[key]) for key in keys)
+
+
 def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
     """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
     if stored.code is not None:
@@ -92,7 +105,8 @@ def find_differences(first: Provenance, second: Provenance) -> dict[str, tuple[s
         return {}
     actual_one, actual_two = first.unlinked.get_compared_settings(), second.unlinked.get_compared_settings()
     equivalent = [name for name in actual_one if actual_one[name] == actual_two.get(name)]  # links vary by folder
-    equivalent += list_equivalent_settings(first, second)
+    if signatures_agree(first, second):  # otherwise, a path that one digest ignores may lead to another file
+        equivalent += list_equivalent_settings(first, second)
     differences = {}
     for name in one | two:
         if one.get(name) != two.get(name) and name not in equivalent:

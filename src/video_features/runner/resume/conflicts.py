@@ -13,7 +13,7 @@ from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
-from ...outputs.code_versions import get_code_settings, is_same_code, list_equivalent_settings
+from ...outputs.code_versions import get_code_settings, is_same_code, list_equivalent_settings, signatures_agree
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
@@ -202,7 +202,7 @@ def _find_objection(stored: Provenance, current: Provenance) -> str:
     time_steps = _describe_changed_time_steps(stored, current)
     if time_steps:
         return f"with other time steps ({time_steps})"
-    if not _signatures_agree(stored, current):
+    if not signatures_agree(stored, current):
         return "the model now gives other results"
     had_other_extractor = stored.code and current.code and stored.code.checkpoints not in ("", current.code.checkpoints)
     had_checkpoint_for_code = get_code_settings(stored).keys() != get_code_settings(current).keys()
@@ -224,7 +224,7 @@ def _describe_other_behavior(stored: Provenance, current: Provenance) -> str | N
     time_steps = _describe_changed_time_steps(stored, current)
     if time_steps:
         return Message("was extracted with other time steps ({})", time_steps, hints=[CONFLICT_HINTS])
-    if _signatures_agree(stored, current):
+    if signatures_agree(stored, current):
         return None
     cause = _describe_changed_parts(stored, current) or "it may read other files or variables, or have random weights"
     return Message("was extracted with a model that gives other results ({})", cause, hints=[SEED_HINT, RECOMPUTE_HINT])
@@ -251,22 +251,9 @@ def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list
     return changes
 
 
-def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
-    """Return whether a user's model still gives the stored results for fixed inputs. True if that cannot be checked.
-
-    A signature records a model's results for fixed test inputs. Legacy outputs have no signature. Signatures also
-    cannot be compared if `fast` has changed a setting other than the precision in only one of the two runs.
-    """
-    replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
-    if replaced_in_one - {"precision", "tf32"}:
-        return True
-    keys = stored.signatures.keys() & current.signatures.keys()
-    return all(current.signatures[key].agrees_with(stored.signatures[key]) for key in keys)
-
-
 def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
     """Name the files, tensors and attributes in which a user's model differs from the stored model, if known."""
-    if current.code is None or (is_same_code(stored, current) and _signatures_agree(stored, current)):
+    if current.code is None or (is_same_code(stored, current) and signatures_agree(stored, current)):
         return ""
     old_python, new_python = (one.versions.get("python", "").rpartition(".")[0] for one in (stored, current))
     if current.code.details and old_python not in ("", new_python):  # a model file has no details: its text is hashed
