@@ -458,3 +458,30 @@ def test_analysis_refuses_a_module_whose_other_path_gives_other_results():
     compare("first", "moved")
     with pytest.raises(SettingsError, match="configuration"):
         compare("first", "other")
+
+
+@pytest.mark.parametrize(
+    ("held", "before", "after"),
+    [
+        ("vf.Outcome('{}/a.mp4', 'quality', 'done', features=features(1))", "cats", "dogs"),
+        ("features({})", 1, 2),
+        ("vf.load('quality', fast={})", True, False),
+    ],
+)
+def test_location_fps_and_fast_of_a_held_object_count(held, before, after):
+    top = "import video_features as vf\n"
+    top += "features = lambda fps: vf.Features({'x': np.ones((1, 2))}, np.zeros(1), np.ones(1), fps)\n"
+    run(define_toy("len([held])", top=f"{top}held = {held.format(before)}"))
+    assert "(changed: held)" in get_conflict(define_toy("len([held])", top=f"{top}held = {held.format(after)}"))
+
+
+def test_assume_unchanged_does_not_cover_the_tensors_of_a_held_class():
+    def hold(weight):
+        cell = run_file(write_toy("len(held.name)", top="from video_features import load"))
+        cell["held"] = cell["load"](define_toy("head", top=f"head = np.full(4, {weight})"))
+        return cell["Toy"]
+
+    run(hold(1.0))
+    reason = get_conflict(hold(2.0), assume_unchanged=True)
+    assert "other weights" in reason
+    assert "manual_seed" in reason

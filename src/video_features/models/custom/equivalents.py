@@ -34,14 +34,14 @@ def to_meaning(feature: str, value: object) -> object:
         provenance = value.provenance()
         settings = provenance.get_compared_settings()
         results = [signature.cache_key for signature in provenance.signatures.values()]
-        return [str(value.feature), sorted(settings.items()), value.predicts, results]
+        return [str(value.feature), sorted(settings.items()), provenance.fast is None, value.predicts, results]
     if isinstance(value, Outcome):
-        return [value.features]
+        return [value.location, value.features]
     if isinstance(value, Features):
-        times = [value.start_seconds, value.end_seconds]
+        times = [value.start_seconds, value.end_seconds, float(value.fps), value.padded_frames]
         return [value.name, LazyArrays.wrap(value.values), value.scales, times, value.texts, value.predictions]
     if isinstance(value, LazyArrays):  # hashed here, because each memory map would keep a file open
-        return [(key, value.shape(key), hashlib.sha256(value.view(key).tobytes()).digest()) for key in value]
+        return [(key, value.shape(key), hashlib.sha256(value.view(key).ravel().data).digest()) for key in value]
     if isinstance(value, OutputIndex | SavedVideo):
         outputs = value.listing.outputs if isinstance(value, OutputIndex) else value.all_outputs
         return {output.copy() for output in outputs if output.feature != feature}  # without the model's own outputs

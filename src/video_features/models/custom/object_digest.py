@@ -182,10 +182,14 @@ class _ObjectHasher:
         return hash_object(digests)[:16] if digests else ""
 
     def hash_checkpoints(self) -> str:
-        """Return a digest of the checkpoints of the extractors that were hashed, or "" if there are none."""
+        """Return a digest of the weights of the extractors that were hashed, or "" if there are none."""
         extractors = [value for value, _ in self._seen.values() if isinstance(value, Extractor)]
         checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
         digests = {weights.sha256 for weights in checkpoints if not weights.file.endswith(".py")}
+        for extractor in extractors:
+            if extractor.vf_tracked is not None:  # a user's class may hold weights, or another extractor
+                code = extractor.vf_tracked.code
+                digests.update(filter(None, [code.tensors, code.checkpoints]))
         return hash_object(digests)[:16] if digests else ""
 
     def has_seen_weights(self) -> bool:

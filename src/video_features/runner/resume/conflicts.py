@@ -204,9 +204,8 @@ def _find_objection(stored: Provenance, current: Provenance) -> str:
         return f"with other time steps ({time_steps})"
     if not signatures_agree(stored, current):
         return "the model now gives other results"
-    had_other_extractor = stored.code and current.code and stored.code.checkpoints not in ("", current.code.checkpoints)
     had_checkpoint_for_code = get_code_settings(stored).keys() != get_code_settings(current).keys()
-    if _has_other_tensors(stored, current) or had_other_extractor or had_checkpoint_for_code:
+    if _has_other_tensors(stored, current) or had_checkpoint_for_code:
         return "with other weights"
     return ""
 
@@ -216,7 +215,10 @@ def _has_other_tensors(stored: Provenance, current: Provenance) -> bool:
     for key, weights in current.weights.items():
         if not weights.has_file and stored.weights.get(key, weights).sha256 != weights.sha256:
             return True
-    return stored.code is not None and current.code is not None and stored.code.tensors != current.code.tensors
+    if stored.code is None or current.code is None:
+        return False
+    had_other_extractor = stored.code.checkpoints not in ("", current.code.checkpoints)
+    return had_other_extractor or stored.code.tensors != current.code.tensors
 
 
 def _describe_other_behavior(stored: Provenance, current: Provenance) -> str | None:
