@@ -485,3 +485,11 @@ def test_assume_unchanged_does_not_cover_the_tensors_of_a_held_class():
     reason = get_conflict(hold(2.0), assume_unchanged=True)
     assert "other weights" in reason
     assert "manual_seed" in reason
+
+
+@pytest.mark.parametrize("ending", ["    read_ahead = True", "\n    read_ahead = True\n"])
+def test_read_ahead_may_end_the_file(ending):
+    toy = Path(write_toy())
+    run(str(toy))
+    toy.write_text(toy.read_text() + ending)
+    assert run(str(toy)) == ["skipped"]

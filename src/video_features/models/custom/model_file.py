@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
-READ_AHEAD_LINE = re.compile(rb"^[ \t]+read_ahead(: bool)? *= *(True|False) *(#.*)?\r?\n", re.MULTILINE)
-READ_AHEAD_PARAGRAPH = re.compile(rb"^(\r?\n)" + READ_AHEAD_LINE.pattern + rb"\r?\n", re.MULTILINE)
+READ_AHEAD_LINE = re.compile(rb"^[ \t]+read_ahead(: bool)? *= *(True|False) *(#.*)?(\r?\n|\Z)", re.MULTILINE)
+READ_AHEAD_PARAGRAPH = re.compile(rb"^\r?\n" + READ_AHEAD_LINE.pattern + rb"(?=\r?\n|\Z)", re.MULTILINE)
 
 # The digest of each user module when it was imported. Python imports a module once, so later edits have no effect.
 _imported_digests: dict[Path, str] = {}
@@ -84,7 +84,7 @@ def open_model_file(argument: str) -> CustomFeature:
 
 def without_read_ahead(source: bytes) -> bytes:
     """Return Python source without the lines that set `read_ahead`, which does not change a model's values."""
-    return READ_AHEAD_LINE.sub(b"", READ_AHEAD_PARAGRAPH.sub(rb"\1", source))
+    return READ_AHEAD_LINE.sub(b"", READ_AHEAD_PARAGRAPH.sub(b"", source))
 
 
 @dataclass(frozen=True)

@@ -261,9 +261,10 @@ def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
     if current.code.details and old_python not in ("", new_python):  # a model file has no details: its text is hashed
         return f"Python was {old_python} and is {new_python}, so the code cannot be compared"
     names = list_changed_parts(current.code.part_names, _get_part_hashes(current), _get_part_hashes(stored))
+    names = [name for name in names if name != "read_ahead"]
     details = current.code.details
     if stored.code is not None and stored.code.detail_hashes:
-        names = [name for name in names if name not in details and name != "read_ahead"]
+        names = [name for name in names if name not in details]
         for digests in details.values():
             changed = list_changed_parts(list(digests), hash_parts(digests), stored.code.detail_hashes)
             names += [name for name in changed if name not in names]
