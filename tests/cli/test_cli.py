@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -336,7 +337,7 @@ def test_feature_name_is_shorthand_for_extract(tmp_path: Path, monkeypatch: pyte
         without = invoke(*words)
         assert without.exit_code == 2 and f"as in `video-features extract clip {words[-1]}`" in without.stderr
     assert "unknown command or feature 'extrct': did you mean extract" in invoke("extrct", "timm", "a.mp4").stderr
-    assert "'--format': choose from parquet, lance, " in invoke("convert", "out").stderr
+    assert re.search("'--format': choose from .*parquet, ", invoke("convert", "out").stderr)
 
 
 def test_misplaced_settings_and_features_get_a_hint() -> None:

@@ -142,7 +142,7 @@ def test_fallback_to_the_cpu_is_logged_with_its_reason(
         collate=collate,
     )
     host = ModelHost(stream)
-    host.load(Placement(Device("cpu"), "torch"), "")
+    host.load(Placement(Device("cpu")), "")
     if reason is None:
         assert host.device_transform is not None and "on the CPU" not in caplog.text
     else:

@@ -28,7 +28,7 @@ WHISPER_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-
 # both. The result does not carry over to other weights of the same architecture.
 FP16_MODELS = {
     "clip": ("ViT-B/32",),
-    "hf_audio": WHISPER_MODELS,
+    "hf_audio": (*WHISPER_MODELS, "facebook/w2v-bert-2.0", "facebook/wav2vec2-base-960h"),
     "hf_image": (
         "facebook/dinov2-small",
         "google/siglip-base-patch16-224",
@@ -36,9 +36,11 @@ FP16_MODELS = {
         "google/vit-base-patch16-224",
         "microsoft/resnet-50",
     ),
-    "hf_video": ("microsoft/xclip-base-patch32",),
+    "hf_video": ("facebook/vjepa2-vitl-fpc64-256", "microsoft/xclip-base-patch32"),
     "i3d": ("i3d_tfhub",),
     "resnet": ("resnet50",),
+    "shots": ("transnetv2",),
+    "speech": WHISPER_MODELS,
     "timm": ("resnet18.a1_in1k", "resnet50.a1_in1k", "resnet50.tv_in1k", "tf_efficientnet_lite0"),
 }
 
