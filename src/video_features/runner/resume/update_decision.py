@@ -38,7 +38,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any, cast
 
 from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
@@ -337,6 +337,16 @@ class UpdateDecider:
         remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
 
 
+def _with_known_paths(action: Action, saved: SourceMetadata, name: str) -> Action:
+    """Add the recorded paths to an action that recomputes the output `name` from the same content."""
+    if action.verb is not Verb.EXTRACT or action.match not in SAME_CONTENT:
+        return action
+    # A repaired output starts without a history, unless the video may have outputs under another name.
+    if action.damage is not None and all(PurePath(path).stem == name for path in saved.known_paths):
+        return action
+    return replace(action, known_paths=tuple(saved.known_paths))
+
+
 def _keep_former_paths(decision: Decision) -> Decision:
     """Pass a video's former paths on to the outputs that replace its stored ones.
 
@@ -429,10 +439,7 @@ class _WantedOutput:
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
-                action = self._decide_on_stored(stored)
-                if action.verb is Verb.EXTRACT and action.match in SAME_CONTENT:
-                    return replace(action, known_paths=tuple(stored.metadata.source.known_paths))
-                return action
+                return _with_known_paths(self._decide_on_stored(stored), stored.metadata.source, self.name)
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
