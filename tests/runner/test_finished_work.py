@@ -64,6 +64,7 @@ def test_frames_that_a_video_model_has_only_read_do_not_count(video, monkeypatch
 
 class Brightness(VideoModel):
     name = "brightness"
+    read_ahead = True
 
     def read(self, video):
         return np.stack(list(video))
