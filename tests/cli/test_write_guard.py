@@ -51,9 +51,9 @@ NOT_DESTINATIONS = {
     "models": "feature containing",
     "search": "folder text image like said queries feature key",
     "embed-text": "feature texts model_name weights modality truncate_dim queries",
-    "table": "folder segments where text feature duplicates video_root",
-    "classify": "folder labels background group feature classifier key label_column video_root",
-    "cut": "table size preset video_root audio_stream video_stream background",
+    "table": "folder segments where text feature duplicates video_root column_map",
+    "classify": "folder labels background group feature classifier key label_column video_root column_map",
+    "cut": "table size preset video_root audio_stream video_stream background column_map",
     "compare": "reference generated metrics texts feature key",
     "duplicates": "folder against prefer feature key format",
     "convert": "folder",
@@ -62,7 +62,7 @@ NOT_DESTINATIONS = {
     "weights": "feature model_name",
     "doctor": "features model_name weights device",
     "config": "features",
-    "view": "folder host segments video",
+    "view": "folder host segments video column_map",
     "recipes": "name",
 }
 
