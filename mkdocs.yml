@@ -57,6 +57,7 @@ nav:
       - contributing.md
       - architecture.md
       - benchmarks.md
+      - tests.md
       - parity-tests.md
 
 theme:

@@ -15,6 +15,7 @@ OUTSIDE_PAGES = {
     "SECURITY.md": "security.md",
     "benchmarks/README.md": "benchmarks.md",
     "tests/PARITY.md": "parity-tests.md",
+    "tests/README.md": "tests.md",
 }
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
 

@@ -36,6 +36,7 @@ OWNERS = {
     "cli/analysis/embed_text": "embed-text",
     "cli/runs/export": "convert push",
     "cli/main": "view",
+    "cli/doctor/published_check": "extract",  # its table compares the modes of `extract`
     "cli/runs/config": "extract config",
     **{f"{folder}/{name}": name for folder in COMMAND_FOLDERS for name in cli.commands if name != "config"},
     "cli/": "extract",

@@ -64,7 +64,9 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None) -> None:
     run_examples(page.name, page.read_text(encoding="utf-8"), workdir)
 
 
-@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md"])
+@pytest.mark.parametrize(
+    "name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md", "tests/README.md"]
+)
 def test_repository_links_resolve(name: str) -> None:
     """The build of the site checks the links within docs/."""
     for target in re.findall(r"\]\((?!\w+:)([^)\s]+)\)", (ROOT / name).read_text(encoding="utf-8")):

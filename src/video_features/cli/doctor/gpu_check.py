@@ -97,7 +97,10 @@ def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     return [
         f"GPU decoding: {_describe_decoding(extractor, run)}",
         *(f"GPU preprocessing for {host.stream.model}: {_describe_preprocessing(host)}" for host in hosts),
-        *(f"CUDA graphs for {host.stream.model} (only with --fast): {_describe_graphs(host)}" for host in hosts),
+        *(
+            f"CUDA graphs for {host.stream.model} (only with `extract --fast`): {_describe_graphs(host)}"
+            for host in hosts
+        ),
     ]
 
 
