@@ -173,7 +173,7 @@ def _parse_query_row(row: TableRow, file: str) -> tuple[str, str]:
 
 
 def _check_file_names(qids: Collection[str], storage: Storage) -> None:
-    """Refuse IDs that the file system does not allow in a name, and warn about IDs that it may not tell apart."""
+    """Refuse IDs that the file system does not allow in a name, and warn about IDs that differ only in case."""
     root = storage.local_path("")
     forbidden = [] if root is None else find_forbidden_characters(root, "".join(qids))
     if forbidden:
