@@ -25,6 +25,7 @@ import numpy as np
 import openvino.opset8 as opset
 from numpy.lib.stride_tricks import sliding_window_view
 from openvino import Model, Node, Output, Type
+from openvino.op import Constant
 
 from .base import Array
 
@@ -226,7 +227,7 @@ def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Nod
 
     outputs = []
     for indices in np.array_split(all_indices, num_chunks):
-        tiles = opset.gather(pixels, indices.reshape(-1, values_per_tile), 0)
+        tiles = opset.gather(pixels, _constant(indices.reshape(-1, values_per_tile), np.int32), 0)
         tiles = opset.matmul(input_transform, tiles, False, False)
         # Multiply by the weights with a grouped convolution, in which each tile is a pixel and each position within a
         # tile is a group. If the kernel has an untiled axis, that axis is the image's width.
@@ -241,12 +242,12 @@ def _assemble_outputs(layer: Layer, tiles: Node, num_siblings: int) -> Iterator[
     """Rearrange the output tiles into a tensor (B, channels out, *size) for each of the merged convolutions."""
     shape = (layer.batch_size, *layer.output_size)
     # Invert the mapping from tiles to pixels. Padding has the largest index, so it sorts last and is cut off.
-    positions = np.argsort(_index_output_tiles(layer), axis=None)[: math.prod(shape)].reshape(shape).astype(np.int32)
+    positions = np.argsort(_index_output_tiles(layer), axis=None)[: math.prod(shape)].reshape(shape)
     pixels = _reshape(tiles, -1, layer.channels_out)
     ones, zeros = [1] * len(layer.output_size), [0] * len(layer.output_size)
     identity = _constant(np.ones((layer.channels_out, 1, 1, *ones)))
     for sibling in range(num_siblings):
-        output = _channels_first(opset.gather(pixels, positions * num_siblings + sibling, 0))
+        output = _channels_first(opset.gather(pixels, _constant(positions * num_siblings + sibling, np.int32), 0))
         # This identity convolution makes OpenVINO stay channels-last, and fuse the following bias and activation.
         yield opset.group_convolution(output, identity, ones, zeros, zeros, ones)
 
@@ -283,8 +284,9 @@ def _index_tiles(layer: Layer, size: Sequence[int], padding: Sequence[tuple[int,
     return indices.reshape(-1, pixels_per_tile)
 
 
-def _constant(values: Array) -> Node:
-    return opset.constant(np.ascontiguousarray(values, np.float32))
+def _constant(values: Array, dtype: type = np.float32) -> Node:
+    """Copy an array into a node. `opset.constant` would turn it into a Python list first, which takes seconds."""
+    return Constant(np.ascontiguousarray(values, dtype))
 
 
 def _reshape(x: Node, *shape: int) -> Node:
