@@ -11,6 +11,7 @@ import json
 import logging
 import os
 import time
+import zlib
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -37,24 +38,31 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
 
     The SHA-256 is always included. `with_git_blob` also asks for the SHA-1 that git would give the file.
     """
-    name = str(path.absolute())
-    entry = cache_folder() / "digests" / f"{short_hash(repr(name))}.json"
-    status = path.stat()
-    key = _cache_key(name, status)
-    text = None if reread else read_cache_entry(entry, key)
+    entry = _CacheEntry(path, *Digests.__dataclass_fields__)
+    text = None if reread else entry.read()
     if text is not None:
         cached = Digests(**json.loads(text))
         if cached.git_blob or not with_git_blob:
             log.debug("%s is unchanged since it was hashed", path)
             return cached
     log.debug("Hashing %s", path)
-    started_ns = time.time_ns()
-    computed = _compute_digests(path, status.st_size, with_git_blob)
-    changed_ns = max(status.st_mtime_ns, status.st_ctime_ns)
-    # Cache only if the file was old enough that any later change gives it a new timestamp, and so a new key.
-    if started_ns - changed_ns >= RACY_NANOSECONDS:
-        write_cache_entry(entry, key, json.dumps(asdict(computed)))
+    computed = _compute_digests(path, entry.size_bytes, with_git_blob)
+    entry.write(json.dumps(asdict(computed)))
     return computed
+
+
+def get_file_crc32(path: Path) -> int:
+    """Return a checksum that detects damage. It is several times faster than SHA-256, but identifies no content."""
+    entry = _CacheEntry(path, "crc32")
+    text = entry.read()
+    if text is not None:
+        return int(text)
+    checksum = 0
+    with path.open("rb") as file:
+        while block := file.read(BLOCK_BYTES):
+            checksum = zlib.crc32(block, checksum)
+    entry.write(str(checksum))
+    return checksum
 
 
 def hash_folder(folder: Path, *, reread: bool) -> str:
@@ -83,9 +91,23 @@ def _iter_files(folder: Path) -> Iterator[Path]:
             yield path
 
 
-def _cache_key(name: str, info: os.stat_result) -> str:
-    identity = [info.st_size, info.st_mtime_ns, info.st_ctime_ns, info.st_ino, info.st_dev]
-    return json.dumps([*Digests.__dataclass_fields__, name, *identity])
+class _CacheEntry:
+    """The cached hashes of a file in its current state. Create the entry before reading the file."""
+
+    def __init__(self, file: Path, *hash_names: str) -> None:
+        name, status = str(file.absolute()), file.stat()
+        identity = [status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_dev]
+        self.size_bytes = status.st_size
+        self._path = cache_folder() / "digests" / f"{short_hash(repr(name))}.json"
+        self._key = json.dumps([*hash_names, name, *identity])
+        self._is_racy = time.time_ns() - max(status.st_mtime_ns, status.st_ctime_ns) < RACY_NANOSECONDS
+
+    def read(self) -> str | None:
+        return read_cache_entry(self._path, self._key)
+
+    def write(self, text: str) -> None:
+        if not self._is_racy:
+            write_cache_entry(self._path, self._key, text)
 
 
 def _compute_digests(path: Path, size: int, with_git_blob: bool) -> Digests:
