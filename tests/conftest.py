@@ -101,7 +101,7 @@ def pytest_configure() -> None:
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # or S3 clients without credentials ask the cloud provider
     os.environ["HF_UPDATE_DOWNLOAD_COUNTS"] = "0"  # or `datasets` reports every load, even of local files
     os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # on any system, keeps Ray on loopback; read on import
-    os.environ["VIDEO_FEATURES_CONVERT_FIRST"] = "1"  # or a test's runtime would depend on the tests before it
+    os.environ["VIDEO_FEATURES_CONVERT_FIRST"] = "1"  # or `load` would start processes that outlive a test
     os.environ["MPLBACKEND"] = "agg"  # no windows
 
 

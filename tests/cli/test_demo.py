@@ -155,7 +155,7 @@ def assert_within(hit, video, start, end):
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_clip_finds_each_sentence(tmp_path):
-    done = run_demo_command(tmp_path, {"VIDEO_FEATURES_CONVERT_FIRST": "0"})
+    done = run_demo_command(tmp_path, {"TORCH_HOME": str(tmp_path / "empty")})
     hits = parse_hits(done.stdout)
     assert_within(hits['"a taxi sign on the roof of a car"'], "bikes.mp4", 1.2, 3.04)
     assert_within(hits['"a bicycle leaning against a wall"'], "bikes.mp4", 7.48, 9.68)

@@ -27,7 +27,6 @@ from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.time_steps import TimedEmbedding
 from video_features.models import registry
 from video_features.runtimes.base import Placement
-from video_features.runtimes.input_forecast import InputForecast
 from video_features.weights import LocalWeights, Weights
 
 # Skipped commands need clusters, object storage, GPUs, downloads or real weights, and are tested elsewhere.
@@ -123,7 +122,6 @@ class Runner:
     def __init__(self, stream: Stream, placement: Placement) -> None:
         self.device, self.precision = placement.device, placement.precision
         self.runtime = FakeRuntime(stream)
-        self.forecast = InputForecast()
 
     def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, Any]:
         return self.runtime.forward(rows)

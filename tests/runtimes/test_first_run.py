@@ -1,4 +1,4 @@
-"""A model's first run starts in PyTorch, and leaves the conversion to a long run or to a background process."""
+"""A model is converted to OpenVINO at its first batch. Only an extractor from `load` does not wait for that."""
 
 from __future__ import annotations
 
@@ -14,20 +14,18 @@ import pytest
 import torch
 from torch import nn
 
-from support.media.media_files import write_video
 from support.waiting import wait_until
-from video_features import extract, load, load_features
+from video_features import load, load_features
 from video_features.extraction import WithHead
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
-from video_features.runtimes.input_forecast import InputForecast
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.runtimes.openvino_cache import LOCK_FOLDER, OpenVinoCache
 from video_features.storage.caches.disk_cache import cache_folder
 
 pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 
-SPEC = ModelSpec("relu", lambda: WithHead(nn.ReLU(), None), "relu", first_run_inputs=2)
+SPEC = ModelSpec("relu", lambda: WithHead(nn.ReLU(), None), "relu")
 
 
 @pytest.fixture(autouse=True)
@@ -46,58 +44,28 @@ def list_runtimes(runner, count):
     return names
 
 
-def test_long_first_run_switches_to_openvino():
-    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 4) == ["torch", "torch", "openvino", "openvino"]
-
-
-@pytest.mark.parametrize(
-    ("num_run_videos", "progress", "remaining"),
-    [(1, 1.0, 6), (1, 0.1, 96), (2, 0.1, 196), (1000, 0.1, 196), (None, 1.0, 16)],
-)
-def test_forecast_after_four_of_ten_queued_inputs(num_run_videos, progress, remaining):
-    forecast = InputForecast()
-    forecast.start_video(num_run_videos)
-    for _ in range(10):
-        forecast.add_window(1)
-    forecast.update(progress)
-    forecast.num_started = 4
-    assert forecast.estimate_remaining() == pytest.approx(remaining)
-
-
-@pytest.mark.sample(quick=2)
-@pytest.mark.parametrize(("lengths", "num_conversions"), [([100], 0), ([20, 20, 100], 0), ([100, 100], 1), ([300], 1)])
-def test_run_converts_only_if_more_than_128_frames_are_left(lengths, num_conversions, tmp_path, monkeypatch):
-    monkeypatch.setattr("video_features.extraction.pipelines.feature_pipeline.REPORT_EVERY_SECONDS", -1)
-    model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
-    random = np.random.default_rng(0)
-    videos = [
-        write_video(tmp_path / f"{index}.mp4", list(random.integers(0, 256, (length, 16, 16, 3), np.uint8)))
-        for index, length in enumerate(lengths)
-    ]
-    outcomes = list(extract(videos, model, device="cpu", runtime="auto"))
-    assert [len(outcome.features.embeddings) for outcome in outcomes] == lengths
-    assert len(list(cache_folder().rglob("*.xml"))) == num_conversions
-
-
-def test_second_run_converts_if_nothing_else_has():
-    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 2) == ["torch", "torch"]
-    assert not list(cache_folder().rglob("*.xml"))
+def test_only_the_first_run_converts(monkeypatch):
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 2) == ["openvino", "openvino"]
+    monkeypatch.delattr(torch.export, "export")
     assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 1) == ["openvino"]
 
 
-def test_conversion_can_be_asked_for(monkeypatch):
-    assert list_runtimes(ModelRunner(SPEC, Placement(CPU, "openvino")), 1) == ["openvino"]
-    monkeypatch.setenv("VIDEO_FEATURES_CONVERT_FIRST", "1")
-    other = ModelSpec("relu", SPEC.build_model, "other", first_run_inputs=2)
-    assert list_runtimes(ModelRunner(other, Placement(CPU)), 1) == ["openvino"]
+def load_mean_color(runtime="auto"):
+    return load(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), device="cpu", runtime=runtime)
 
 
-def test_batch_that_was_sized_for_pytorch_is_split():
-    runner = ModelRunner(SPEC, Placement(CPU))
-    batch = torch.linspace(-1, 1, 18).reshape(9, 2)
-    features, _ = runner(list(batch.numpy()), 9)
-    assert features.tolist() == batch.relu().tolist()
-    assert len(list(cache_folder().rglob("*.xml"))) == 1, "the last part is padded, and needs no second conversion"
+def get_runtime(extractor):
+    """Return the runtime of one call of `load_mean_color`'s extractor, whose results must be right."""
+    frames = np.random.default_rng(0).integers(0, 256, (2, 8, 8, 3), np.uint8)
+    features = extractor.extract(frames, source_fps=1)
+    np.testing.assert_allclose(features.embeddings, frames.mean((1, 2)) / 255, atol=1e-5)
+    return features.record["runtime"]["module"].split()[0]
+
+
+@pytest.mark.parametrize(("setting", "variable"), [("openvino", "0"), ("auto", "1")])
+def test_loaded_extractor_can_be_asked_to_wait(setting, variable, monkeypatch):
+    monkeypatch.setenv("VIDEO_FEATURES_CONVERT_FIRST", variable)
+    assert get_runtime(load_mean_color(setting)) == "openvino"
 
 
 @pytest.mark.parametrize("is_cached", [True, False])
@@ -162,7 +130,7 @@ def test_pytorch_stands_in_until_a_conversion_has_ended(succeeds, caplog):
     assert runner(encodings)[0].tolist() == [[3, 6]]
 
 
-def test_command_converts_in_the_background(carphone, tmp_path):
+def test_second_command_uses_the_conversion_of_the_first(carphone, tmp_path):
     """A user's first three commands, with the defaults that conftest.py turns off. It belongs in `make test`."""
 
     def run(folder):
@@ -173,9 +141,7 @@ def test_command_converts_in_the_background(carphone, tmp_path):
         return result.stderr, load_features(tmp_path / folder)
 
     messages, first = run("first")
-    assert "with PyTorch (first run)" in messages and "in the background" in messages and "Warning" not in messages
-    assert first.record["runtime"]["timm"].startswith("torch")
-    wait_until(lambda: list(cache_folder().glob("openvino/*/[!.]*/manifest.json")))
+    assert messages.count("Converting") == 1 and "Warning" not in messages
     messages, second = run("second")
     assert "Converting" not in messages and second.record["runtime"]["timm"].startswith("openvino")
     np.testing.assert_allclose(second.embeddings, first.embeddings, atol=1e-4 * np.abs(first.embeddings).max())
@@ -184,17 +150,11 @@ def test_command_converts_in_the_background(carphone, tmp_path):
 
 
 @pytest.mark.slow
-def test_no_call_of_a_loaded_extractor_converts(monkeypatch):
-    monkeypatch.setattr("video_features.extraction.inference.model_host.FIRST_RUN_FRAMES", 1)
+def test_loaded_extractors_convert_in_one_announced_process(monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "video_features")
     monkeypatch.delattr(torch.export, "export")  # only another process can convert the model
-    frames = np.random.default_rng(0).integers(0, 256, (2, 8, 8, 3), np.uint8)
-    extractor = load(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), device="cpu", runtime="auto")
-
-    def get_runtime():
-        features = extractor.extract(frames, source_fps=1)
-        np.testing.assert_allclose(features.embeddings, frames.mean((1, 2)) / 255, atol=1e-5)
-        return features.record["runtime"]["module"].split()[0]
-
-    assert get_runtime() == "torch"
-    wait_until(lambda: list(cache_folder().glob("openvino/*/[!.]*/manifest.json")))
-    wait_until(lambda: get_runtime() == "openvino")
+    first, second = load_mean_color(), load_mean_color()
+    assert get_runtime(first) == "torch"
+    wait_until(lambda: get_runtime(second) == "openvino")
+    wait_until(lambda: get_runtime(first) == "openvino")
+    assert caplog.text.count("in a process that may outlive this one") == 1

@@ -33,9 +33,9 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
 from ..results.transcript import split_sentences
-from ..runtimes.base import ModelSpec, Placement
+from ..runtimes.base import Placement
 from ..runtimes.devices import CPU, Device, is_out_of_memory
-from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
+from ..runtimes.model_runner import resolve_runtime
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
@@ -348,13 +348,6 @@ class Extractor:
             )
         resolve_runtime(placement)
         return placement
-
-    def list_first_runs(self, device: Device) -> list[ModelSpec]:
-        """Return the models that have never run, and would therefore start in PyTorch instead of OpenVINO."""
-        placement = self.placement(device)
-        key = model_cache_key(self.settings)
-        specs = [self.vf_get_host(stream).describe_model(key) for stream in self.all_streams()]
-        return [spec for spec in specs if spec.first_run_inputs and starts_in_pytorch(spec.key, placement)]
 
     @property
     def predicts(self) -> bool:

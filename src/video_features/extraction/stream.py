@@ -99,12 +99,15 @@ class ModelSlot:
         probe: What the model does on test inputs. Set by `ModelProbe.attach`, if the model needs probing.
         is_custom: Whether the model comes from the user's file, class or module. Set by `tie_to_code`.
         signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
+        tunable_builder: The `build_model` of a built-in model that suits `CpuTunedModel`. A copy of the stream with
+            another `build_model`, such as a user's or the one for `layers`, is not tuned.
     """
 
     host: object = None
     probe: StreamProbe | None = None
     is_custom: bool = False
     signature: ModelSignature | None = None
+    tunable_builder: Callable[[Path], nn.Module] | None = None
 
 
 class _Inferred(int):

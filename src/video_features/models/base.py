@@ -52,6 +52,9 @@ from ._legacy_plugins import add_predict_keyword
 if TYPE_CHECKING:
     from torch import nn
 
+# Families with fixed architectures that `CpuTunedModel` suits, and makes faster.
+CPU_TUNED_FAMILIES = ("i3d", "i3d_resnet50", "r21d", "resnet", "s3d", "slowfast")
+
 
 class _Required:
     """The default of an attribute that a model must define. Reading it raises an error that names the attribute."""
@@ -204,6 +207,9 @@ class ModelFamily(ABC):
         faster = select_replaceable(settings, cls.fast_settings)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         extractor = model.create_extractor()
+        if _is_built_in(model) and model.name in CPU_TUNED_FAMILIES:
+            for stream in extractor.streams:
+                stream.vf_model_slot.tunable_builder = stream.build_model
         # The number format depends on the device, so it is applied later, when the model is loaded.
         formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()))
         return extractor.changed(fast_choices=FastChoices(faster, formats))
@@ -398,11 +404,14 @@ class VideoModel(ModelFamily):
         return VideoExtractor(feature=self.name, settings=self.settings, streams=[], functions=self, weights=weights)
 
 
+def _is_built_in(model: ModelFamily) -> bool:
+    return type(model).__module__ == f"{__package__}.{model.name}"
+
+
 def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> list[str]:
     """Return the number formats in which a model gives practically the same results as in fp32."""
     formats = ["bf16"] if model.tolerates_bf16 else []
-    is_built_in = type(model).__module__ == f"{__package__}.{model.name}"
-    if not is_built_in or not streams:
+    if not _is_built_in(model) or not streams:
         return formats
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
     is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)

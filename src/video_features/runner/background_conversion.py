@@ -1,45 +1,34 @@
-"""Converts models to OpenVINO in a detached process, so that short commands and calls do not have to wait.
+"""Converts the models of an extractor from `load` to OpenVINO in a detached process, so that its calls never wait.
 
-`runtimes/model_runner.py` decides whether a run starts in PyTorch, and when it converts the model itself.
-
-Converting needs an example input. After a command, the background process extracts one of the run's videos again,
-without saving the features. For an extractor from `load`, the process receives one batch of inputs. (A thread cannot
-replace the process, because exporting a model blocks all other forward passes in the same process.)
-
-The converted model is saved in the cache. If the background process fails or is killed, for example because its
-container stops, the next run converts the model. A run that starts during a conversion waits for the result: see
-`OpenVinoCache.lock_conversion`.
+The process receives one batch, and saves the converted model in the cache. A thread cannot replace the process, because
+exporting a model blocks all other forward passes in the same process.
 """
 
 from __future__ import annotations
 
-import importlib
 import logging
+import os
 import pickle
 import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..extraction.extractor import Extractor, model_cache_key, run_extractors
+from ..extraction.extractor import Extractor, model_cache_key
 from ..extraction.stream import Stream
-from ..media import open_source
-from ..outputs.provenance import SourceMetadata
 from ..runtimes.devices import CPU
-from ..runtimes.model_runner import create_torch_runtime, may_defer_conversion
-from ..settings import RunSettings
+from ..runtimes.model_runner import create_torch_runtime
 from ..storage.caches.disk_cache import torch_hub_folder
-from .video_processor import WorkerConfig
 
 log = logging.getLogger(__name__)
 
-# A low CPU priority, so that the conversion does not slow down the user's next command.
+CONVERT_FIRST_VARIABLE = "VIDEO_FEATURES_CONVERT_FIRST"
+# A low CPU priority, so that the conversion does not slow down the user's calls.
 NICENESS = 10
 # The script of the background process. It reads the parent's `sys.path` before it unpickles the function to call, so
 # that it imports the same code and plug-ins as the parent.
@@ -53,19 +42,17 @@ sys.path[:] = pickle.load(sys.stdin.buffer)
 pickle.load(sys.stdin.buffer)()
 """
 
-
-def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
-    """Start the conversion process without waiting for it. `examples` maps extractor names to example videos."""
-    run = RunSettings(show_pred=config.run.show_pred, source_fps=config.run.source_fps)
-    _start_process(partial(convert_models, replace(config, run=run), examples))
+_process_slot = threading.Lock()  # held while a process runs, because each needs gigabytes of memory
 
 
 def defer_conversions(extractor: Extractor) -> None:
     """Make a loaded extractor convert its models to OpenVINO in a background process, so that its calls never wait."""
+    if os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
+        return
     runners = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
         runner = owner.vf_get_host(stream).runner
-        if may_defer_conversion(owner.placement(runner.device)):
+        if owner.settings.runtime == "auto" and runner.runtime.name.startswith("openvino"):
             runners[index] = runner
     if not runners:
         return
@@ -74,7 +61,6 @@ def defer_conversions(extractor: Extractor) -> None:
     except (SettingsError, pickle.PicklingError, AttributeError, TypeError) as error:
         log.debug("%s is converted in this process, because it cannot be pickled: %s", extractor.name, error)
         return
-    importlib.import_module("openvino")  # now, so that no later call waits for the import
     for index, runner in runners.items():
         runner.defer_conversions(partial(_start_batch_conversion, pickled, index))
 
@@ -84,15 +70,18 @@ def _list_streams(extractor: Extractor) -> list[tuple[Extractor, Stream]]:
     return [(owner, stream) for owner in owners for stream in owner.all_streams()]
 
 
-def _start_batch_conversion(pickled: bytes, stream_index: int, method: str, batch: Any) -> threading.Event:
+def _start_batch_conversion(pickled: bytes, stream_index: int, method: str, batch: Any) -> threading.Event | None:
     return _start_process(partial(_convert_for_batch, torch_hub_folder(), pickled, stream_index, method, batch))
 
 
-def _start_process(function: Callable[[], None]) -> threading.Event:
+def _start_process(function: Callable[[], None]) -> threading.Event | None:
     """Call a function in a detached process, which may outlive the current process.
 
-    Returns an event that is set when the process has exited or has failed to start.
+    Returns an event that is set when the process has exited or has failed to start, or None if an earlier process
+    is still running.
     """
+    if not _process_slot.acquire(blocking=False):
+        return None
     has_ended = threading.Event()
     try:
         # With a pipe instead of a file, the write would block until the child had finished its imports.
@@ -110,11 +99,13 @@ def _start_process(function: Callable[[], None]) -> threading.Event:
             )
     except OSError as error:
         log.debug("A later run converts the models, because no process can be started: %s", error)
+        _process_slot.release()
         has_ended.set()
         return has_ended
 
     def wait() -> None:
         process.wait()
+        _process_slot.release()
         has_ended.set()
 
     threading.Thread(target=wait, daemon=True).start()
@@ -132,14 +123,3 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
     spec = extractor.vf_get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
     OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)
-
-
-def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
-    """In the background process, extract each example video again, which converts and caches the models."""
-    for extractor in config.with_weights(config.build("cpu")):
-        if extractor.name in examples:
-            source = examples[extractor.name]
-            if extractor.segmenter is not None:
-                extractor.segmenter.load_on(CPU)
-            with open_source(source.path, fps=config.run.source_fps, segment=source.segment) as video:
-                run_extractors(video, [extractor.load_on(CPU)])

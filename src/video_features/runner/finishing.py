@@ -1,17 +1,13 @@
-"""The steps after a run's last video: pruning outputs, writing a recipe's files and converting models to OpenVINO."""
+"""The steps after a run's last video: pruning outputs and writing a recipe's files."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
-from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.videos.saved_videos import SavedSource
-from ..results import Outcome
-from ..runtimes.openvino_cache import OpenVinoCache
-from .background_conversion import start_conversion
 from .benchmark_files import remove_benchmark_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
@@ -76,21 +72,3 @@ def count_missing_videos(prepared: PreparedRun) -> int | None:
     except VideoFeaturesError as error:
         log.debug("Not counting the missing videos: %s", error)
         return None
-
-
-def convert_in_background(prepared: PreparedRun, extracted: Mapping[str, Outcome]) -> None:
-    """Convert models to OpenVINO in a background process, if this run was too short to convert them itself.
-
-    Args:
-        extracted: Maps each extractor's name to the outcome of one extracted video, which serves as the example input.
-    """
-    example_videos = {}
-    for name, outcome in extracted.items():
-        caches = [OpenVinoCache(spec.key) for spec in prepared.first_runs.get(name, ())]
-        if outcome.features is not None and any(cache.is_awaiting_conversion for cache in caches):
-            source = OutputMetadata.from_json(outcome.features.record).source
-            if source.is_local:
-                example_videos[name] = source
-    if example_videos:
-        log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(example_videos))
-        start_conversion(prepared.worker_config, example_videos)

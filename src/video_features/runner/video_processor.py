@@ -15,10 +15,9 @@ from .._utils.legacy_names import legacy_keywords
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
 from ..extraction.inference.batching import Batcher
-from ..extraction.inference.model_host import get_model_host
 from ..extraction.pipelines.base import Pipeline, PipelineContext
 from ..extraction.pipelines.compute_thread import ComputeThread, WaitCallback
-from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup, group_by_pass
+from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
 from ..inputs.tasks import Task
@@ -35,7 +34,6 @@ from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
-from ..runtimes.input_forecast import InputForecast
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
@@ -61,7 +59,6 @@ class WorkerConfig:
         has_several_videos: Whether the run has several videos. If so, a label file applies only to the video with the
             same file stem.
         feature_by_name: See `Request.feature_by_name`.
-        num_videos: The number of videos in the run, if known.
         tracked: The parent process's `Extractor.vf_tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
     """
@@ -71,7 +68,6 @@ class WorkerConfig:
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
     has_several_videos: bool = False
     feature_by_name: dict[str, str] = field(default_factory=dict)
-    num_videos: int | None = None
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
 
     def __getstate__(self) -> dict[str, Any]:
@@ -136,7 +132,7 @@ class WorkerConfig:
             set_num_cores(threads)
         run = self.run
         extractors = self.with_weights(self.build(device))
-        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run, self.num_videos)
+        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run)
 
 
 class VideoProcessor:
@@ -146,13 +142,11 @@ class VideoProcessor:
         decider: Finds the features that are already done. It also holds the extractors and the sink.
         batches: Holds the last windows of a video until the next video fills their batch.
         audio_passes: Keeps the decoded audio of recent files for their other time ranges. Close it after the last task.
-        num_videos: The number of videos in the run, if known.
     """
 
     @legacy_keywords({"bookkeeping": "decider"})
-    def __init__(self, decider: UpdateDecider, run: RunSettings, num_videos: int | None = None) -> None:
+    def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
         self.decider = decider
-        self.num_videos = num_videos
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self.audio_passes = SharedPasses()
         self._compute_thread = ComputeThread()
@@ -171,8 +165,6 @@ class VideoProcessor:
                 models = ", ".join(stream.model for stream in extractor.all_streams())
                 if models:
                     runtime = describe_runtime(extractor.placement(device))
-                    if extractor.list_first_runs(device):
-                        runtime = "PyTorch (first run)"
                     log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
                 extractor.load_on(device)
         self._is_loaded = True
@@ -256,15 +248,11 @@ class VideoProcessor:
         duration = _get_duration(start, video.task.video.end_seconds, [end for _, end in readable])
         video.duration_seconds = duration
         extractors = [extractor for extractor, _ in readable]
-        forecasts = {key: self._start_forecasts(group) for key, group in group_by_pass(extractors).items()}
 
         def report(key: str, seconds: float) -> None:
             current = video.passes[key]
             # Audio and video report their positions separately, so keep the furthest position.
             current.read_seconds = max(current.read_seconds, seconds - start)
-            if duration:
-                for forecast in forecasts.get(key, []):
-                    forecast.update(current.read_seconds / duration)
             on_progress(video.finished_seconds, duration)
 
         create_pipeline = partial(self._create_pipeline, video, source)
@@ -291,16 +279,6 @@ class VideoProcessor:
         else:
             error = MediaError(Message("{} (for {segments})", outcome.reason, segments=group.segments))
             video.fail(group.extractors, error, outcome.fault)
-
-    def _start_forecasts(self, extractors: Sequence[Extractor]) -> list[InputForecast]:
-        """Start a new video in each model's `InputForecast`, which estimates the work left. Returns the forecasts."""
-        forecasts = []
-        for extractor in extractors:
-            for stream in extractor.all_streams():
-                forecast = get_model_host(stream).runner.forecast
-                forecast.start_video(self.num_videos)
-                forecasts.append(forecast)
-        return forecasts
 
     def _hash_if_mostly_read(
         self,

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 Array = npt.NDArray[Any]
 # Takes a method name and an example batch, and starts converting the method to OpenVINO in another process. Returns an
-# event that is set when the process has ended.
-StartConversion = Callable[[str, Any], threading.Event]
+# event that is set when the process has ended, or None if another conversion has to end first.
+StartConversion = Callable[[str, Any], threading.Event | None]
 
 
 def import_torch() -> None:
@@ -83,8 +83,6 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
-        first_run_inputs: On its first use, the model runs in PyTorch unless more than this many inputs are expected to
-            remain, which makes converting it to OpenVINO worthwhile. With 0, it is converted from the start.
     """
 
     model: str
@@ -92,7 +90,6 @@ class ModelSpec:
     key: str
     passes_are_long: bool = False
     usual_length: int | None = None
-    first_run_inputs: int = 0
 
     def build(self) -> nn.Module:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""

@@ -18,9 +18,7 @@ from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .gpu_allocator import retry_with_spilling
-from .input_forecast import InputForecast
 from .nvidia import query_gpus
-from .openvino_cache import OpenVinoCache
 
 if TYPE_CHECKING:
     from torch import nn
@@ -29,7 +27,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-CONVERT_FIRST_VARIABLE = "VIDEO_FEATURES_CONVERT_FIRST"
 SPAWN_ADVICE = (
     'start the workers with "spawn": DataLoader(…, multiprocessing_context="spawn"), '
     'multiprocessing.get_context("spawn").Pool(), or for datasets, multiprocess.set_start_method("spawn")'
@@ -38,9 +35,6 @@ SPAWN_ADVICE = (
 
 class ModelRunner:
     """Runs a model in the requested runtime. If a batch exceeds GPU memory, the batch size is halved from then on.
-
-    A model's very first run starts in PyTorch, because converting it to OpenVINO takes longer than a short video does.
-    The runner converts the model once `forecast` expects enough further inputs to make up for the conversion time.
 
     With `head`, the model's second output is an embedding, from which `head` computes the logits.
     """
@@ -55,16 +49,7 @@ class ModelRunner:
         # One lock per process ID, because a lock that is inherited through a fork may be held forever.
         self._locks: dict[int, threading.Lock] = {}
         self._max_batch_size = sys.maxsize
-        self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
-        self._start_conversion: StartConversion | None = None
-        self.forecast = InputForecast()  # estimates how many inputs remain, to decide whether converting pays off
-        # A first run stays in PyTorch unless more than `first_run_inputs` inputs remain.
-        if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
-            log.debug("%s has never run, so it starts in PyTorch and is converted to OpenVINO later", spec.model)
-            self._unconverted_model = spec.build()
-            self._runtime = create_torch_runtime(spec, placement, self._unconverted_model)
-        else:
-            self._runtime = create_runtime(spec, placement)
+        self._runtime = create_runtime(spec, placement)
         tf32 = "on" if placement.tf32 else "off"
         log.debug("%s runs in %s (runtime=%s, TF32 %s)", spec.model, self._runtime.name, placement.runtime, tf32)
 
@@ -92,7 +77,7 @@ class ModelRunner:
                 f'device="cpu", or {SPAWN_ADVICE}'
             )
         if not self._runtime.survives_fork:
-            self._use_runtime(create_runtime(self._spec, self._placement))
+            self._runtime = create_runtime(self._spec, self._placement)
         self._pid = os.getpid()
 
     def defer_conversions(self, start_conversion: StartConversion | None) -> None:
@@ -100,36 +85,12 @@ class ModelRunner:
 
         With None, a batch waits until the model has been converted.
         """
-        self._start_conversion = start_conversion
-        self._use_runtime(self._runtime)
-
-    def _use_runtime(self, runtime: Runtime) -> None:
-        if hasattr(runtime, "start_conversion"):
-            runtime.start_conversion = self._start_conversion
-        self._runtime = runtime
-
-    def end_first_run(self) -> None:
-        """Switch from PyTorch to OpenVINO, if this is the model's first run."""
-        with self._lock:
-            if self._unconverted_model is not None:
-                self._use_runtime(create_runtime(self._spec, self._placement, self._unconverted_model))
-                self._max_batch_size = self._runtime.max_rows or sys.maxsize  # batches were sized for PyTorch
-                log.debug("%s continues in %s", self._spec.model, self._runtime.name)
-                self._unconverted_model = None
-
-    def _choose_runtime(self, num_inputs: int) -> Runtime:
-        """Return the runtime for the next inputs."""
-        if self._unconverted_model is not None:
-            if self.forecast.num_started == 0:
-                OpenVinoCache(self._spec.key).mark_as_run()
-            self.forecast.num_started += num_inputs
-            if self.forecast.estimate_remaining() > self._spec.first_run_inputs:
-                self.end_first_run()
-        return self.runtime
+        if hasattr(self._runtime, "start_conversion"):
+            self._runtime.start_conversion = start_conversion
 
     def __call__(self, inputs: Sequence[Any], size: int | None = None) -> tuple[Array, Array | None]:
         """See `Runtime.forward`. `size` is the full batch size, for runtimes that pad."""
-        runtime = self._choose_runtime(len(inputs))
+        runtime = self.runtime
         outputs = []
         for count, (features, second_output) in self._run_splitting(runtime, runtime.forward, inputs, size):
             logits = None if second_output is None else self._logits(second_output[:count])
@@ -153,7 +114,7 @@ class ModelRunner:
         self, function: Callable[[Session, Sequence[Any]], Sequence[T]], inputs: Sequence[Any], size: int | None = None
     ) -> list[T]:
         """Call `function`, which returns one result per input, in a session. Padding repeats the last input."""
-        runtime = self._choose_runtime(len(inputs))
+        runtime = self.runtime
 
         def run(batch: Sequence[Any]) -> Sequence[T]:
             with runtime.session() as session:
@@ -199,34 +160,19 @@ def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[
     return np.concatenate(features), None if logits[0] is None else np.concatenate(logits)
 
 
-def starts_in_pytorch(cache_key: str, placement: Placement) -> bool:
-    """Return whether a model has never run, and `runtime=auto` would have to convert it first."""
-    return may_defer_conversion(placement) and not OpenVinoCache(cache_key).has_run
-
-
-def may_defer_conversion(placement: Placement) -> bool:
-    """Return whether PyTorch may run a model until the model has been converted to OpenVINO.
-
-    This requires that `runtime=auto` selects OpenVINO, and that VIDEO_FEATURES_CONVERT_FIRST is not enabled.
-    """
-    if placement.runtime != "auto" or os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
-        return False
-    return resolve_runtime(placement) == "openvino"
-
-
-def create_runtime(spec: ModelSpec, placement: Placement, model: nn.Module | None = None) -> Runtime:
-    """Create the requested runtime, reusing `model` if given. Raises WeightsError if the weights do not match."""
+def create_runtime(spec: ModelSpec, placement: Placement) -> Runtime:
+    """Create the requested runtime. Raises WeightsError if the weights do not match."""
     name = resolve_runtime(placement)
     if name == "openvino":
         from .openvino import OpenVinoRuntime
 
-        return OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement), model)
+        return OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement))
     if name == "compile" and is_compiler_inherited():
         log.warning(
             "%s: torch.compile does not survive a fork; running uncompiled. To compile, %s", spec.model, SPAWN_ADVICE
         )
         name = "torch"
-    return create_torch_runtime(spec, placement, model, compiled=name == "compile")
+    return create_torch_runtime(spec, placement, compiled=name == "compile")
 
 
 def resolve_runtime(placement: Placement) -> str:

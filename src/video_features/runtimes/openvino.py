@@ -24,6 +24,7 @@ import openvino
 import openvino.opset8 as opset
 from openvino import properties
 
+from .._utils.garbage_collection import garbage_collection_paused
 from ..errors import one_line_message
 from ..messages import Hint, to_message
 from .base import Array, NumpySession, Session, iter_leaves, map_leaves, retained_bytes, stack_arrays, stack_inputs
@@ -71,13 +72,7 @@ class OpenVinoRuntime:
     survives_fork = False
     _compile_lock = threading.Lock()  # shared by all models: each compilation uses all cores
 
-    def __init__(
-        self,
-        spec: ModelSpec,
-        placement: Placement,
-        fallback: Callable[[nn.Module | None], Runtime],
-        model: nn.Module | None = None,
-    ) -> None:
+    def __init__(self, spec: ModelSpec, placement: Placement, fallback: Callable[[nn.Module | None], Runtime]) -> None:
         self.name = f"openvino {VERSION} {placement.precision} on cpu"
         self._own_name = self.name  # `name` changes while PyTorch runs the batches
         self._pending: _PendingConversion | None = None
@@ -86,9 +81,7 @@ class OpenVinoRuntime:
         self._precision = placement.precision
         self._cache = OpenVinoCache(spec.key, f"{VERSION} {platform.machine()} {placement.precision}")
         # Build now to fail early on mismatched weights. A cached model's weights were checked at its conversion.
-        if model is None and not self._cache.list_shapes():
-            model = spec.build()
-        self._model = model
+        self._model = None if self._cache.list_shapes() else spec.build()
         self._make_fallback = fallback
         self._has_failed = False
         self._pytorch: Runtime | None = None
@@ -204,8 +197,10 @@ class OpenVinoRuntime:
             # The shape is converted. Load it now, unless the background thread is responsible for compiling it.
             return pending is not None and pending.shape == shape
         if pending is None:
-            log.debug("Converting %s to OpenVINO for %s in the background", self._spec.model, shape)
-            self._pending = _PendingConversion(shape, self.start_conversion(method, batch))
+            has_ended = self.start_conversion(method, batch)
+            if has_ended is not None:
+                log.info("Converting %s to OpenVINO in a process that may outlive this one", self._spec.model)
+                self._pending = _PendingConversion(shape, has_ended)
         return True
 
     def _compile_pending(self, shape: str) -> None:
@@ -275,7 +270,8 @@ class OpenVinoRuntime:
         with self._cache.lock_conversion(shape, self._spec.model):
             compiled = self._load(shape) if self._cache.contains(shape) else None
             if compiled is None:
-                compiled = self._convert(shape, method, batch, leaves)
+                with garbage_collection_paused():
+                    compiled = self._convert(shape, method, batch, leaves)
             return compiled
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:

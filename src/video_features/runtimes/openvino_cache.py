@@ -1,7 +1,4 @@
-"""The disk cache of models converted to OpenVINO: one folder per model, with one subfolder per input shape.
-
-A model that has run, but is not converted yet, has an empty folder.
-"""
+"""The disk cache of models converted to OpenVINO: one folder per model, with one subfolder per input shape."""
 
 from __future__ import annotations
 
@@ -19,13 +16,13 @@ from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, short_hash
 from ..storage.caches.disk_cache import cache_folder
 from ..storage.locks.file_lock import file_lock
-from ..weights.digests import get_file_digests
+from ..weights.digests import get_file_crc32
 from .cache_limit import OPENVINO_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used
 
 log = logging.getLogger(__name__)
 
 MODEL_XML = "network.xml"  # OpenVINO writes the weights to network.bin in the same folder
-MANIFEST = "manifest.json"  # the shape, and the digests of the other files
+MANIFEST = "manifest.json"  # the shape, and the checksums of the other files
 LOCK_FOLDER = "locks"  # lock files are kept outside the cache entries, which may be evicted at any time
 
 
@@ -33,27 +30,12 @@ class OpenVinoCache:
     """The conversions of one model, keyed by a `shape` string (method and input shapes). Safe across processes.
 
     Args:
-        version: Identifies OpenVINO and anything else that changes the conversion. Only `load` and `save` need it.
+        version: Identifies OpenVINO and anything else that changes the conversion.
     """
 
-    def __init__(self, key: str, version: str = "") -> None:
+    def __init__(self, key: str, version: str) -> None:
         self._folder = cache_entry_path(OPENVINO_CACHE_FOLDER, key)
         self._version = version
-
-    @property
-    def has_run(self) -> bool:
-        """Whether the model has run before."""
-        with log_and_ignore(OSError, log, "Assuming a first run"):  # another user's folder may be unreadable
-            return self._folder.is_dir()
-        return False
-
-    @property
-    def is_awaiting_conversion(self) -> bool:
-        return self.has_run and not self.list_shapes()
-
-    def mark_as_run(self) -> None:
-        with log_and_ignore(OSError, log, "Cannot record the first run"):  # a read-only cache
-            self._folder.mkdir(parents=True, exist_ok=True)
 
     def list_shapes(self) -> set[str]:
         """Return the shapes that any version of OpenVINO has converted."""
@@ -75,7 +57,7 @@ class OpenVinoCache:
                 log.debug("The cache has no converted model for %s in %s", shape, self._folder)
                 return None
             mark_used(folder)
-            _check_digests(folder)
+            _verify_checksums(folder)
             log.debug("Using the converted model for %s from %s", shape, folder)
             return compile_file(folder / MODEL_XML)
         except PermissionError as error:
@@ -119,8 +101,8 @@ class OpenVinoCache:
             with atomic_write(folder) as temporary:
                 temporary.mkdir()
                 openvino.save_model(model, temporary / MODEL_XML, compress_to_fp16=False)
-                digests = {file.name: _sha256(file) for file in temporary.iterdir()}
-                (temporary / MANIFEST).write_text(json.dumps({"shape": shape, "sha256": digests}), encoding="utf-8")
+                checksums = {file.name: get_file_crc32(file) for file in temporary.iterdir()}
+                (temporary / MANIFEST).write_text(json.dumps({"shape": shape, "crc32": checksums}), encoding="utf-8")
         except (OSError, RuntimeError) as error:  # the disk is full
             if not folder.is_dir():  # otherwise another process wrote it first
                 log.warning("%s: converted models cannot be cached there (%s)", self._folder, one_line_message(error))
@@ -132,12 +114,8 @@ class OpenVinoCache:
         return self._folder / short_hash(f"{self._version} {shape}")
 
 
-def _check_digests(folder: Path) -> None:
-    """Raise ValueError if a file does not match the manifest. Digests of unchanged files come from a cache."""
-    for name, expected in json.loads((folder / MANIFEST).read_text(encoding="utf-8"))["sha256"].items():
-        if _sha256(folder / name) != expected:
-            raise ValueError(f"the SHA-256 of {name} does not match {MANIFEST}")
-
-
-def _sha256(file: Path) -> str:
-    return get_file_digests(file, with_git_blob=False, reread=False).sha256
+def _verify_checksums(folder: Path) -> None:
+    """Raise ValueError if a file does not match the manifest. Checksums of unchanged files come from a cache."""
+    for name, expected in json.loads((folder / MANIFEST).read_text(encoding="utf-8"))["crc32"].items():
+        if get_file_crc32(folder / name) != expected:
+            raise ValueError(f"the checksum of {name} does not match {MANIFEST}")

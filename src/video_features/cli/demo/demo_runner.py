@@ -7,6 +7,7 @@ import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,6 +17,7 @@ from ...api import extract
 from ...errors import WeightsError, missing_extra_message
 from ...messages import Message
 from ...runner.lazy_run import Run
+from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...storage.caches.disk_cache import cache_folder
 from ...storage.write_guard import GuardedFolder, WriteGuard
 from ...weights.resolve import DownloadError
@@ -28,7 +30,7 @@ from .figure import draw_figure, is_demo_figure
 log = logging.getLogger(__name__)
 
 FPS = 4  # enough to find a moment of one second
-BATCH_SIZE = 4  # a model's first run uses PyTorch, where CLIP is 1.6 times slower without batching
+BATCH_SIZE = 4  # the first demo uses PyTorch, where CLIP is 1.6 times slower without batching
 FIGURE_NAME = "demo.png"
 PROGRAM = "video-features"
 
@@ -70,9 +72,12 @@ def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearc
 
     Returns the demo's queries for the chosen model, and the run, which has not started yet.
     """
+    # The first demo skips the conversion to OpenVINO, which takes longer than it saves on these few frames.
+    runtime = "auto" if (cache_folder() / OPENVINO_CACHE_FOLDER).exists() else "torch"
+    settings: dict[str, Any] = {"fps": FPS, "batch_size": BATCH_SIZE, "runtime": runtime}
 
     def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
-        return demo, extract(videos, demo.feature, model=demo.model, fps=FPS, batch_size=BATCH_SIZE, output=output)
+        return demo, extract(videos, demo.feature, model=demo.model, output=output, **settings)
 
     try:
         return prepare(TEXT_SEARCH)

@@ -23,7 +23,6 @@ from ...models.speech.voice_activity import SAMPLE_RATE, Floats
 from ...models.speech.windows import LanguageSample, SpeechSplitter, SpeechWindow
 from ...results import Features
 from ...runtimes.base import Array, Runtime, Session
-from ...runtimes.model_runner import ModelRunner
 from ...weights import LocalWeights
 
 MAX_RECORDED_CALLS = 32  # per autoregressive model, which is enough to compare a GPU with the CPU
@@ -84,12 +83,6 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
     return ObservedRun(result, raw_outputs, calls, has_gpu_decoder, warnings)
 
 
-def use_final_runtime(runner: ModelRunner) -> None:
-    """Switch to OpenVINO now if later runs would use it, instead of starting in PyTorch."""
-    runner.defer_conversions(None)  # wait for conversions, instead of running them in the background
-    runner.end_first_run()
-
-
 @contextmanager
 def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
     """Within the block, record the calls of every model, including the models of the extractor's segmenter.
@@ -101,7 +94,7 @@ def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _Re
         owner.vf_get_host(stream).runner: stream for owner in extractors for stream in owner.all_streams()
     }
     for runner in stream_by_runner:
-        use_final_runtime(runner)
+        runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
     recorders = {runner: _RecordingRuntime(runner.runtime) for runner in stream_by_runner}
     for runner, recorder in recorders.items():
         runner.runtime = recorder

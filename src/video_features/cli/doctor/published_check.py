@@ -29,7 +29,6 @@ from ...runtimes.base import Array
 from ...runtimes.devices import CPU, Device, describe_device, is_device_failure
 from ..error_handling import sanitize_message
 from .gpu_check import WARM_UP_RUNS
-from .observed_run import use_final_runtime
 from .published_cases import PublishedCase
 
 log = logging.getLogger(__name__)
@@ -153,7 +152,7 @@ def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) ->
         extractor = _round_crop_up(extractor).load_on(device)
     runners = [extractor.vf_get_host(stream).runner for stream in extractor.all_streams()]
     for runner in runners:
-        use_final_runtime(runner)
+        runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
 
     source: Path | Array = sample.video
     source_fps = None

@@ -41,7 +41,6 @@ def run_and_report(
     Predictions go to standard output, and status lines to standard error. `with_logits` prints predictions in the
     reference tool's format: one table per time step.
     """
-    from ...runner.finishing import convert_in_background
     from ...runner.job import Job
 
     began = time.monotonic()
@@ -57,14 +56,11 @@ def run_and_report(
     summary = RunCounter(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
     printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
-    extracted: dict[str, Outcome] = {}  # one example per extractor, for converting its model to OpenVINO
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
-                if outcome.status == "done":
-                    extracted[outcome.extractor_name] = outcome
                 pending.append(outcome)
                 if len(pending) == len(job.names):
                     _report_video(pending, printer, as_json=as_json)
@@ -80,7 +76,6 @@ def run_and_report(
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
     printer.flush()
-    convert_in_background(job.prepared, extracted)
     summary.finish(job.num_missing, job.num_pruned)
     if as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")

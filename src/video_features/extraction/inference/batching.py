@@ -283,7 +283,6 @@ class Batcher:
             batch = self._open[id(stream)]
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)
-            model.forecast.add_window(stream.crops)
             # The batch may exceed `size` if the batch size was just reduced to fit in memory.
             if len(batch.windows) >= size:
                 self.flush(stream)

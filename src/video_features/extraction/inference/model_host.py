@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..._utils.capture_lock import gpu_work
+from ..._utils.process import get_architecture
 from ...errors import WeightsError
 from ...media import Frame
 from ...media.timeline.windows import Window
@@ -38,9 +39,6 @@ DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize ker
 # preprocessed frames are small too, because they stay in GPU memory.
 SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
-# OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
-FIRST_RUN_FRAMES = 128
-FIRST_RUN_WINDOWS = 32  # for models that take clips or audio
 # The number of values in a typical preprocessed frame. Larger frames get a smaller default batch size on a GPU.
 USUAL_FRAME_VALUES = 3 * 256 * 256
 MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
@@ -108,18 +106,7 @@ class ModelHost:
             key += stream.vf_model_slot.signature.cache_key
         has_windows = stream.window != Window()  # the default window is a single frame or excerpt
         passes_are_long = has_windows or stream.steps is not None or stream.is_autoregressive
-        first_run_inputs = self._count_first_run_inputs(passes_are_long=passes_are_long)
-        usual_length = stream.get_usual_length()
-        return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
-
-    def _count_first_run_inputs(self, *, passes_are_long: bool) -> int:
-        """Return after how many inputs converting to OpenVINO pays off, or 0 if the runtime must not change mid-run."""
-        # Pending windows hold PyTorch's outputs of the model's `encode`, which OpenVINO could not use.
-        if self.stream.encodes:
-            return 0
-        if self.needs_plain_pytorch:  # the model is never converted
-            return 0
-        return FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
+        return ModelSpec(stream.model, self.build_model, key, passes_are_long, stream.get_usual_length())
 
     @property
     def needs_plain_pytorch(self) -> bool:
@@ -143,11 +130,24 @@ class ModelHost:
             # On a GPU, the default runtime without graphs already runs the model itself as it is.
             keeps_runtime = placement.device.type == "cuda" and placement.runtime == "auto"
             placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
+        if self._is_tuned_for_cpu(placement):
+            spec = replace(spec, build_model=self._build_tuned_model)
         with gpu_work():
             self.runner = ModelRunner(spec, placement, zero_shot_head)
             device = getattr(self.runner.runtime, "preprocessing_device", None)
             if device is not None:
                 self._choose_preprocessing(device)
+
+    def _is_tuned_for_cpu(self, placement: Placement) -> bool:
+        if self.stream.build_model is not self.stream.vf_model_slot.tunable_builder:
+            return False
+        is_x86 = placement.device.type == "cpu" and get_architecture() == "x86_64"  # ARM has other kernels
+        return is_x86 and placement.precision == "fp32" and placement.runtime != "compile"
+
+    def _build_tuned_model(self) -> nn.Module:
+        from ...runtimes.cpu_tuning import CpuTunedModel
+
+        return CpuTunedModel(self.build_model())
 
     @suggest_plain_pytorch()
     def _choose_preprocessing(self, device: torch.device) -> None:

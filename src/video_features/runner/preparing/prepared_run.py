@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
@@ -22,8 +22,7 @@ from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.run_log import RunLog
 from ...outputs.sink_factory import create_sink
-from ...runtimes.base import ModelSpec
-from ...runtimes.devices import CPU, Device
+from ...runtimes.devices import Device
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name
 from ...settings.recipes import Recipe
@@ -73,7 +72,6 @@ class PreparedRun:
         processor: Extracts the videos if the run has no worker processes.
         run_log: None if the run writes no files.
         recipe: The recipe whose benchmark files the run writes, if any.
-        first_runs: By extractor name, the models that start in PyTorch instead of OpenVINO, as they have never run.
     """
 
     request: Request
@@ -85,7 +83,6 @@ class PreparedRun:
     processor: VideoProcessor
     run_log: RunLog | None
     recipe: Recipe | None
-    first_runs: Mapping[str, Sequence[ModelSpec]]
     new_folders: NewFolders
 
     @property
@@ -130,7 +127,6 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         known_videos = None if sink.root is None else KnownVideos(run, features)
         decider = UpdateDecider(extractors, sink, run, known_videos)
         _check_models(run, extractors, devices)
-        first_runs = _list_first_runs(extractors, devices)
         if sink.root is None:  # nothing is saved
             check_needs_no_files(run, extractors)
             run_log = None
@@ -144,11 +140,10 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             inputs=inputs,
             devices=devices,
             decider=decider,
-            worker_config=replace(config, num_videos=inputs.total, has_several_videos=inputs.matches_labels_by_stem),
-            processor=VideoProcessor(decider, run, inputs.total),
+            worker_config=replace(config, has_several_videos=inputs.matches_labels_by_stem),
+            processor=VideoProcessor(decider, run),
             run_log=run_log,
             recipe=recipe,
-            first_runs=first_runs,
             new_folders=new_folders,
         )
         if inputs.shard is not None:
@@ -185,12 +180,6 @@ def _check_models(run: RunSettings, extractors: list[Extractor], devices: Sequen
     for extractor in extractors:
         for device in devices:
             extractor.placement(device)  # fail early if the runtime does not support the device
-
-
-def _list_first_runs(extractors: Sequence[Extractor], devices: Sequence[Device]) -> dict[str, Sequence[ModelSpec]]:
-    if CPU not in devices:
-        return {}
-    return {extractor.name: extractor.list_first_runs(CPU) for extractor in extractors}
 
 
 def _read_run_log(prepared: PreparedRun, shard: list[Video]) -> None:
