@@ -1,40 +1,51 @@
-"""Times a newcomer's first commands in this source tree and in another, and checks that their results agree.
+"""Times a newcomer's first three commands in this source tree and in another, and checks that their results agree.
 
-    python benchmarks/first_minute.py OTHER/src [--cases demo clip-1fps] [--repeats 3]
+    python benchmarks/first_minute.py OTHER/src [--cases demo s3d] [--repeats 3]
 
-A cold run starts with an empty cache, but with CLIP's weights downloaded (`video-features weights fetch clip`). A warm
-run follows once the models are converted.
+The commands run one right after another, from an empty cache, each with a new output folder. CLIP's weights must be
+downloaded (`video-features weights fetch clip`); the other models get synthetic weights.
 """
 
 from __future__ import annotations
 
 import argparse
 import compileall
+import sys
 import tempfile
-from collections import defaultdict
 from pathlib import Path
 
 import numpy as np
-from harness import VIDEO_FEATURES, Command, Timing, footage, median, print_table, run
+import original_models
+from harness import VIDEO_FEATURES, Command, print_table, run
 
 SOURCE = Path(__file__).resolve().parents[1] / "src"
 TOLERANCE = 1e-4  # of an array's largest value
-VIDEO = footage("bikes.mp4")  # 10 s, 250 frames
-CASES: dict[str, Command] = {
-    "demo": ["demo"],
-    "clip": ["extract", "clip", VIDEO],
-    "clip-1fps": ["extract", "clip", VIDEO, "--fps", 1],
-    "quality": ["extract", "quality", VIDEO],
-}
-STATES = ("cold", "warm")
+CASES = ("demo", "quality", "clip", "clip-1fps", *original_models.CASES)
+ORDINALS = ("first", "second", "third")
+SECONDS = 35
+FLOW_SECONDS = 0.4  # optical flow takes about a second per frame
 
 
-def run_case(case: str, source: Path, output: Path) -> Timing:
-    """Run a case with the cache beside `output`."""
-    environment = {"PYTHONPATH": str(source), "TORCH_HOME": str(output.with_name("cache")), "HF_HUB_OFFLINE": "1"}
-    if case == "demo" and output.name == "warm":  # the first demo may have left a model unconverted
-        run([*VIDEO_FEATURES, "demo", "--output", output.with_name("second")], environment)
-    return run([*VIDEO_FEATURES, *CASES[case], "--output", output], environment)
+def get_arguments(case: str) -> Command:
+    if case == "demo":
+        return ["demo"]
+    video = original_models.get_input(case, FLOW_SECONDS if case in ("raft", "pwc") else SECONDS)
+    if case == "clip-1fps":
+        return ["extract", "clip", video, "--fps", 1]
+    if case in original_models.CASES:
+        weights = original_models.get_weights(case)
+        return ["extract", case, video, *original_models.CASES[case].options, "--weights", weights]
+    return ["extract", case, video]
+
+
+def run_three_times(case: str, source: Path, folder: Path) -> list[float]:
+    """Return the seconds of each command, their sum, and the megabytes of the largest process, background or not."""
+    environment = {"PYTHONPATH": str(source), "TORCH_HOME": str(folder / "cache"), "HF_HUB_OFFLINE": "1"}
+    command = [*VIDEO_FEATURES, *get_arguments(case), "--output"]
+    timings = [run([*command, folder / name], environment, waits_for_orphans=name == ORDINALS[-1]) for name in ORDINALS]
+    seconds = [timing.seconds for timing in timings]
+    print(f"{case}, {source}:", *(f"{value:.1f} s" for value in seconds), file=sys.stderr)
+    return [*seconds, sum(seconds), max(timing.peak_mb for timing in timings)]
 
 
 def check_equal(folder: Path, expected_folder: Path) -> None:
@@ -47,28 +58,25 @@ def check_equal(folder: Path, expected_folder: Path) -> None:
         np.testing.assert_allclose(actual, expected, atol=TOLERANCE * largest, err_msg=file.name)
 
 
-def compare(case: str, other: Path, repeats: int) -> list[list[str]]:
-    """Return the table's rows for a case."""
-    timings = defaultdict(list)
+def compare(case: str, other: Path, repeats: int) -> list[str]:
+    """Return the table's row for a case: the medians of the other tree and of this one."""
+    theirs, ours = [], []
     for _ in range(repeats):
         with tempfile.TemporaryDirectory() as folder:
-            for state in STATES:
-                for name, source in (("other", other), ("this", SOURCE)):
-                    timings[name, state].append(run_case(case, source, Path(folder, name, state)))
-                if case != "demo":  # its models differ between releases
-                    check_equal(Path(folder, "this", state), Path(folder, "other", state))
-    rows = []
-    for state in STATES:
-        theirs, ours = median(timings["other", state]), median(timings["this", state])
-        cells = [f"{timing.seconds:.1f} s ({timing.cpu_seconds:.1f} s)" for timing in (theirs, ours)]
-        rows.append([f"{case}, {state}", *cells, f"×{theirs.seconds / ours.seconds:.2f}"])
-    return rows
+            theirs.append(run_three_times(case, other, Path(folder, "other")))
+            ours.append(run_three_times(case, SOURCE, Path(folder, "this")))
+            if case != "demo":  # its models differ between releases
+                for name in ORDINALS:
+                    check_equal(Path(folder, "this", name), Path(folder, "other", name))
+    *times, (their_mb, our_mb) = zip(np.median(theirs, axis=0), np.median(ours, axis=0), strict=True)
+    cells = [f"{before:.1f} → {after:.1f} s (×{before / after:.2f})" for before, after in times]
+    return [case, *cells, f"{their_mb:,.0f} → {our_mb:,.0f} MB"]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("other", type=Path, help="the folder that holds the other video_features package")
-    parser.add_argument("--cases", nargs="+", choices=CASES, default=["demo", "clip-1fps", "quality"])
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=["demo", "clip-1fps", "s3d", "i3d"])
     parser.add_argument("--repeats", type=int, default=1)
     arguments = parser.parse_args()
     other = arguments.other.resolve()
@@ -76,8 +84,8 @@ def main() -> None:
         parser.error(f"{other} does not hold the package video_features")
     for source in (other, SOURCE):
         compileall.compile_dir(source, quiet=1)  # as pip does
-    rows = [row for case in arguments.cases for row in compare(case, other, arguments.repeats)]
-    print_table(["run", "other tree (CPU time)", "this tree (CPU time)", "speedup"], rows)
+    rows = [compare(case, other, arguments.repeats) for case in arguments.cases]
+    print_table(["other tree → this tree", *ORDINALS, "together", "peak memory"], rows)
 
 
 if __name__ == "__main__":

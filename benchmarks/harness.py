@@ -134,11 +134,11 @@ class Timing:
     stdout: str
 
 
-def run(command: Command, environment: Mapping[str, str] | None = None) -> Timing:
+def run(command: Command, environment: Mapping[str, str] | None = None, *, waits_for_orphans: bool = True) -> Timing:
     """Run and measure a command, with `environment` added to ours. Exits with its messages if it fails.
 
     The caller must have no other child process, and should not import PyTorch: Linux counts the caller's memory as the
-    command's initial peak.
+    command's initial peak. Without `waits_for_orphans`, the next call counts the resources of the command's workers.
     """
     words, variables = [str(word) for word in command], {**os.environ, **(environment or {})}
     # Adopt the command's orphans, to collect their resource usage: `extract` runs its models below a fork server.
@@ -149,7 +149,7 @@ def run(command: Command, environment: Mapping[str, str] | None = None) -> Timin
         _, status, usage = os.wait4(process.pid, 0)
         seconds = time.perf_counter() - started
         process.returncode = os.waitstatus_to_exitcode(status)
-        usages = [usage, *_wait_for_children()]
+        usages = [usage, *_wait_for_children()] if waits_for_orphans else [usage]
         stdout.seek(0)
         stderr.seek(0)
         if process.returncode:
