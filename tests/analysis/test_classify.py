@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 import sys
 from fractions import Fraction
 from itertools import islice
@@ -316,7 +317,7 @@ def test_invalid_arguments_are_explained(events, options, message):
 
 def test_missing_extra_is_named(events, monkeypatch):
     monkeypatch.setitem(sys.modules, "sklearn", None)
-    with pytest.raises(SettingsError, match=r"video_features\[classify\]"):
+    with pytest.raises(SettingsError, match=r"extra, \[classify\]"):
         classify("out", table(*events))
 
 
@@ -440,3 +441,21 @@ def test_saved_classifier_keeps_its_background_class(events):
     assert result.evaluations[0].confusion_matrix == [[2, 1, 0], [0, 0, 0], [0, 0, 2]]  # A, B, none
     assert result.evaluations[0].balanced_accuracy == pytest.approx((2 / 3 + 1) / 2)
     assert read_segment_table("p.csv") == result.predictions and result.predictions
+
+
+def test_training_on_validation_rows_is_reported_with_working_advice():
+    for video in range(6):
+        save(f"v{video}", one_hot("ab"[video % 2]))
+    header = "path,label,Split\n"
+    train = "v0.mp4,A,train\nv1.mp4,B,train\nv2.mp4,A,train\nv3.mp4,B,train\n"
+    held_out = "v4.mp4,A,val\nv5.mp4,B,Test\n"
+    Path("labels.csv").write_text(header + train + held_out)
+    (warning,) = classify("out", "labels.csv").warnings
+    assert "training includes 2 rows marked Test or val" in warning
+
+    Path("labels.csv").write_text(header + train)
+    Path("held_out.csv").write_text(header + held_out)
+    saving, *evaluating = re.findall(r'(\w+)="(.*?)"', warning)
+    assert not classify("out", "labels.csv", **dict([saving])).warnings
+    result = classify("out", **dict(evaluating))
+    assert result.num_held_out == 2 and not result.warnings

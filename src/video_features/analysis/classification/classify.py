@@ -289,7 +289,7 @@ def _train(
         )
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
-    warnings = list(_iter_sample_caveats(all_samples, usable))
+    warnings = [*labels.split_warnings, *_iter_sample_caveats(all_samples, usable)]
 
     test_samples: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}

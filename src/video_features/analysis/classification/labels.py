@@ -28,7 +28,7 @@ from ...inputs.scanning.globbing import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...inputs.tables.column_mapping import format_columns
-from ...messages import Hint, Message, Setting, either
+from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.index import OutputIndex
@@ -52,6 +52,8 @@ CoveredStep = tuple[int, tuple["LabeledRange", ...]]
 
 TRAIN_SPLIT = "train"
 HELD_OUT_SPLITS = ("test", "val", "valid", "validation")  # the first one that exists is evaluated
+SPLIT_COLUMNS = ("split", "subset")
+EVALUATION_CELLS = (*HELD_OUT_SPLITS, "testing", "eval", "dev")
 
 
 @dataclass(frozen=True)
@@ -86,6 +88,7 @@ class Labels:
         groups: The cross-validation group of each file, by path: the path itself, or a value of the group column.
         unmatched: The paths in tables that have no saved features.
         held_out: The videos of a test or validation folder, which are never trained on.
+        split_warnings: Warnings about the validation and test rows of tables. They apply only to training.
     """
 
     index: OutputIndex
@@ -94,6 +97,7 @@ class Labels:
     unmatched: set[str] = field(default_factory=set)
     held_out: set[SavedVideo] = field(default_factory=set)
     warnings: list[str] = field(default_factory=list)
+    split_warnings: list[str] = field(default_factory=list)
 
     def add(self, video: SavedVideo, labeled: LabeledRange, group: str | None = None) -> None:
         self.ranges.setdefault(video, []).append(labeled)
@@ -447,6 +451,7 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
         group_column = _find_column(table, group_column, name, "group")
     videos_by_path = labels.index.match_paths(row.path for row in table)
     unlabeled_cells = []
+    used_rows = []
     for row in table:
         label = _read_cell_as_written(row, label_column)
         group = _read_cell_as_written(row, group_column or "")
@@ -460,12 +465,36 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
         elif not videos_by_path[row.path]:
             labels.unmatched.add(display_location(row.path))
         else:
+            used_rows.append(row)
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
             for video in videos_by_path[row.path]:
                 labels.add(video, LabeledRange(label, start, end), group if group_column else None)
     if unlabeled_cells:
         labels.warnings.append(_describe_unlabeled_rows(name, label_column, unlabeled_cells))
+    for column in table.columns:
+        if column.casefold() in SPLIT_COLUMNS and column != label_column:
+            labels.split_warnings += _iter_split_warnings(name, column, used_rows)
+
+
+def _iter_split_warnings(name: str, column: str, rows: Sequence[SegmentRow]) -> Iterator[str]:
+    """Yield a warning if the column marks any of the rows for validation or testing."""
+    cells = (_read_cell_as_written(row, column) for row in rows)
+    marked = [cell for cell in cells if cell.casefold() in EVALUATION_CELLS]
+    if not marked:
+        return
+    cause = (
+        f"{name}: the column {column!r} holds nothing out, so training includes "
+        f"{pluralize(len(marked), 'row')} marked {' or '.join(sorted(set(marked)))}"
+    )
+    hint = Hint(
+        "to hold rows out, move them to held_out.csv, train with {save_classifier}, "
+        "then evaluate with {classifier} and {labels}",
+        save_classifier="classifier.safetensors",
+        classifier="classifier.safetensors",
+        labels="held_out.csv",
+    )
+    yield to_message(cause, hints=[hint])
 
 
 def _describe_unlabeled_rows(name: str, label_column: str, cells: Sequence[str]) -> str:
