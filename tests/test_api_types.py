@@ -36,6 +36,7 @@ SCRIPT = """\
 from pathlib import Path
 
 import numpy as np
+import torch
 
 import video_features
 from video_features import align, embed_text, extract, iter_features, load, load_features, plan, search
@@ -52,6 +53,9 @@ print([hit.end_seconds - hit.start_seconds for hit in sorted(search("out", "a do
 tensors = load_features("out", to="torch")
 print(tensors.between(0, 1).embeddings.unsqueeze(0), align([tensors]).values["clip"].cuda())
 print(next(iter_features("out", to="torch"))[0].cuda())
+cpu = torch.device("cpu")
+print(load("clip", device=cpu), extract("a.mp4", "clip", device=cpu), extract("a.mp4", "clip", devices=[cpu, "cpu"]))
+load("clip", device=0)  # wrong
 audio.embeddings.unsqueeze(0)  # wrong
 video_features.extrct("a.mp4", "clip")  # wrong
 extract("a.mp4", "clip", extraction_total="8")  # wrong
@@ -112,6 +116,12 @@ def test_frames_in_every_form_give_the_same_features(installed_families: None) -
         extractor.extract([frames[0], frames[1, :2]], source_fps=1)
     with pytest.raises(MediaError, match="found mode I;16"):
         extractor.extract([Image.new("I;16", (4, 4))], source_fps=1)
+
+
+def test_torch_devices_are_accepted() -> None:
+    gpu = torch.device("cuda", 1)
+    assert Request.from_settings("r21d", {"device": gpu}).run.device_names == ["cuda:1"]
+    assert Request.from_settings("r21d", {"devices": [gpu, "cpu"]}).run.device_names == ["cuda:1", "cpu"]
 
 
 def test_output_formats_are_the_builtin_ones() -> None:

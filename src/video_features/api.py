@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
-from typing import Any, Literal, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -55,13 +55,18 @@ from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.lazy_run import Run, RunSummary
 from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
-from .runner.notices import has_default_colors, warn_about_unused_prompts
+from .runner.notices import has_default_colors, warn_about_stride_gaps, warn_about_unused_prompts
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
 from .settings.parsing import get_setting_names
 from .settings.recipes import find_recipe
 from .storage.write_guard import WriteGuard
+
+if TYPE_CHECKING:
+    from torch import device as TorchDevice
+else:
+    TorchDevice = Any  # lets `get_type_hints` work without importing PyTorch
 
 __all__ = [
     "Classification",
@@ -151,8 +156,8 @@ def extract(
     token_grid: int | None = DEFAULT,
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
-    device: str | None = DEFAULT,
-    devices: Sequence[str] | str | None = DEFAULT,
+    device: str | TorchDevice | None = DEFAULT,
+    devices: Sequence[str | TorchDevice] | str | None = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
@@ -216,7 +221,7 @@ def extract(
         normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
-        device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
+        device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
@@ -340,7 +345,7 @@ def load(
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
-    device: str | None = None,
+    device: str | TorchDevice | None = None,
     show_pred: bool = False,
     **settings: Any,
 ) -> Extractor:
@@ -389,7 +394,7 @@ def load(
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
-        device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
+        device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         **settings: Any other setting of the feature.
 
@@ -452,6 +457,7 @@ def load(
     }
     (extractor,) = replace(request, features=features).build_extractors()
     warn_about_unused_prompts(request)
+    warn_about_stride_gaps(request, [extractor])
     if has_default_colors(request, extractor.name):
         extractor = extractor.changed(vf_color_notice=ColorNotice())  # warns if a video's color tags are ignored
     given_setting_names = [

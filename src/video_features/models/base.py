@@ -370,7 +370,7 @@ class VideoModel(ModelFamily):
         """
 
     @abstractmethod
-    def compute(self, model: Any, inputs: Any) -> Any:
+    def compute(self, model: Any, inputs: Any, /) -> Any:
         """Compute the outputs of one video, without gradients.
 
         Returns:

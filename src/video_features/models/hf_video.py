@@ -161,6 +161,9 @@ class Settings(ResizeSettings, ClipSettings):
         "or a folder. `video-features models hf_video` lists checkpoints with a known clip length and frame rate.",
         metavar="NAME|DIR",
     )
+    step_size: int | None = setting(
+        None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N"
+    )
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(  # type: ignore[assignment]
         None,
         "What to save for each clip: the text-aligned embedding of X-CLIP or VideoPrism LVT (embedding), the mean of "

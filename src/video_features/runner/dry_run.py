@@ -36,7 +36,7 @@ from ..settings.recipes import Recipe
 from ..settings.shared import is_set
 from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
-from .notices import warn_about_unused_prompts
+from .notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .preparing.checks import check_distinct_folders
 from .preparing.run_videos import collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
@@ -182,6 +182,7 @@ class DryRun:
         self._extractors, self._weights_errors = _build_extractors(request)
         check_distinct_folders(request, self._extractors)
         warn_about_unused_prompts(request)
+        warn_about_stride_gaps(request, self._extractors)
         self._names = list(request.features)
         self._features = list(map(request.get_feature, self._names))
         self._recipe = get_recipe_to_write(request, self._extractors)

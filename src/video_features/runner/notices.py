@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 from dataclasses import is_dataclass
 
 from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
+from ..extraction import Extractor
 from ..extraction.color_notice import ColorNotice
-from ..messages import Hint, Message, either
+from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.file_names import get_model_folder
 from ..results import Outcome
 from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..settings import FeatureSettings
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
+from ..settings.sampling_choices import list_unused_settings
+from ..settings.shared import get_shared
 from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
@@ -104,6 +108,50 @@ def has_default_colors(request: Request, name: str) -> bool:
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
     return not is_given and not is_benchmark and request.get_feature(name) not in NON_EMBEDDING_FEATURES
+
+
+def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) -> None:
+    """Warn about each clip model whose default stride is longer than its clips."""
+    for extractor in extractors:
+        name = extractor.name
+        if name in request.loaded:  # `load` has warned already
+            continue
+        if not _has_default_stride(request, name) or not _has_stride_gaps(extractor):
+            continue
+        size = get_shared(extractor.settings, "stack_size")
+        step = get_shared(extractor.settings, "step_size")
+        key = f"{name}.step_size" if len(request.features) > 1 else "step_size"
+        hints = [Hint("give {} to leave no gaps", Setting(key, size))]
+        # The reference tool limits the stride of I3D only. For its other models, it leaves the same gaps.
+        if extractor.feature == "i3d" and step > size + 1:
+            hints.append(Hint("{} for the clips of v-iashin/video_features", Setting(key, size + 1)))
+        hints.append(Hint("{} to keep the gaps", Setting(key, step)))
+        cause = Message(
+            "{}: with {stack_size}, the default stride skips {} of every {} frames",
+            name,
+            step - size,
+            step,
+            stack_size=size,
+        )
+        log.warning(to_message(cause, hints=[either(*hints)]))
+
+
+def _has_default_stride(request: Request, name: str) -> bool:
+    is_given = not request.given_settings.isdisjoint(["step_size", f"{name}.step_size"])
+    return not is_given or get_shared(request.features[name], "step_size") is None  # `null` selects the default
+
+
+def _has_stride_gaps(extractor: Extractor) -> bool:
+    settings = extractor.settings
+    size = get_shared(settings, "stack_size")
+    step = get_shared(settings, "step_size")
+    if size is None or step is None or step <= size:
+        return False
+    if get_shared(settings, "first_clip") or "step_size" in list_unused_settings(settings):
+        return False
+    total = get_shared(settings, "extraction_total")
+    is_single_clip = total is not None and all(total <= stream.frames_per_embedding for stream in extractor.streams)
+    return not is_single_clip
 
 
 def warn_about_unused_prompts(request: Request) -> None:

@@ -31,7 +31,7 @@ from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import warn_if_named_like_a_file
 from ..benchmark_files import get_recipe_to_write
 from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_for_engine
-from ..notices import warn_about_unused_prompts
+from ..notices import warn_about_stride_gaps, warn_about_unused_prompts
 from ..request import Request
 from ..resume.known_videos import KnownVideos
 from ..resume.update_decision import UpdateDecider, Verb
@@ -167,6 +167,7 @@ def _build_extractors(request: Request, config: WorkerConfig) -> list[Extractor]
     raise_on_interrupt()  # nothing has been written up to this point
     check_distinct_folders(request, extractors)
     warn_about_unused_prompts(request)
+    warn_about_stride_gaps(request, extractors)
     return extractors
 
 
