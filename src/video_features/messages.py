@@ -4,6 +4,7 @@
 
     in Python:  a.webm: alpha is ignored; background="white" fills it
     extract:    a.webm: alpha is ignored; --background white fills it
+    key=value:  a.webm: alpha is ignored; background=white fills it
     cut:        a.webm: alpha is ignored
 
 A template must be a string literal. Its named fields, such as `{background}`, are settings. Pass anything else, such as
@@ -12,7 +13,10 @@ a file name, as an argument for a `{}`. Arguments are never parsed, so they may 
 
 from __future__ import annotations
 
+import re
+import shlex
 import string
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -184,6 +188,20 @@ def join_messages(separator: str, items: Iterable[object]) -> Message:
 def name_choices(setting: str, values: Iterable[object]) -> Message:
     """Return `--feature clip or --feature resnet`."""
     return join_messages(" or ", (Setting(setting, value) for value in values))
+
+
+def shell_quote(*words: str) -> str:
+    """Join the words of a suggested command, quoted for this system's shell."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+    # cmd.exe only supports double quotes. Backslashes before a double quote are doubled, so they do not escape it.
+    escaped = (re.sub(r'(\\*)("|$)', _escape_for_windows, word) for word in words)
+    return " ".join(word if word == shlex.quote(word) else f'"{word}"' for word in escaped)
+
+
+def _escape_for_windows(match: re.Match[str]) -> str:
+    backslashes, quote = match.groups()
+    return 2 * backslashes + ('\\"' if quote else "")
 
 
 def _has_message(value: object) -> bool:

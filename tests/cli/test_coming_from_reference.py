@@ -1,6 +1,7 @@
 """What a user of v-iashin/video_features tries first either works, or names its replacement."""
 
 import importlib
+import re
 import shlex
 
 import numpy as np
@@ -9,9 +10,11 @@ from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, write_video
 from video_features import Features, SettingsError
+from video_features._utils.hints import KeyValueArguments, render
+from video_features._utils.logs import get_record_message
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, is_reference_syntax, parse_dotlist
-from video_features.messages import to_message
+from video_features.messages import Setting, to_message
 
 
 @pytest.mark.parametrize("feature", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish"])
@@ -59,3 +62,29 @@ def test_device_ids_warns_about_the_changed_default_flow(caplog):
 def test_singular_suggests_the_plural():
     with pytest.raises(SettingsError, match="did you mean streams"):
         dotlist_to_request(parse_dotlist(["feature_type=i3d", "stream=rgb"]))
+
+
+def test_advice_for_a_short_video_can_be_appended(tmp_path):
+    video = write_video(tmp_path / "a.mp4", gray_frames(5))
+    command = ["feature_type=r21d", f"video_paths={video}", "dry_run=true"]
+    suggestions = re.findall(r"[\w.]+=[^\s,;]+", CliRunner().invoke(cli, command).output)
+    assert sorted(suggestions) == ["r21d.extraction_total=16", "tail=pad"]
+    for argument in suggestions:
+        assert "(1, 512)" in CliRunner().invoke(cli, [*command, argument]).output
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("weights.rgb", "my $HOME/it's.pt"), ("pattern", "**/"), ("pred_texts", "[rain, a dog]")]
+)
+def test_suggested_value_survives_the_shell(name, value):
+    assert parse_dotlist(shlex.split(KeyValueArguments().spell(Setting(name, value)))) == {name: value}
+
+
+def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
+    command = ["feature_type=r21d", "video_paths=a.mp4"]
+    dotlist_to_request(parse_dotlist([*command, "device_ids=[2, 13]"]))
+    advice = render(get_record_message(caplog.records[0]), KeyValueArguments()).split()[-1]
+    config = tmp_path / "r21d.yml"
+    config.write_text("device: cuda:0\n")
+    request = dotlist_to_request(parse_dotlist([*command, f"config={config}", advice]))
+    assert request.run.device_names == ["cuda:2", "cuda:13"]

@@ -13,7 +13,7 @@ import yaml
 from support.media.media_files import gray_frames, write_video
 from support.platforms import IS_WINDOWS
 from video_features import SettingsError
-from video_features._utils.hints import ConfigKeys, render
+from video_features._utils.hints import KeyValueArguments, render
 from video_features.cli import reference
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
 
@@ -172,7 +172,7 @@ def test_output_path_and_tmp_path_must_differ(words: list[str]) -> None:
 def test_values_that_are_missing_are_explained(words: list[str], message: str) -> None:
     with pytest.raises(SettingsError) as error:
         dotlist_to_request(parse_dotlist([*RESNET, *words]))
-    assert re.search(message, render(error.value, ConfigKeys()))
+    assert re.search(message, render(error.value, KeyValueArguments()))
 
 
 @pytest.mark.parametrize("word", ["feature_type=resnet,clip", "feature_type=[resnet, clip]", "config=run.yaml"])
@@ -181,7 +181,7 @@ def test_several_features_get_the_extract_command(word: str, tmp_path: Path, mon
     Path("run.yaml").write_text("feature: [resnet, clip]\n", encoding="utf-8")
     with pytest.raises(SettingsError) as error:
         dotlist_to_request(parse_dotlist([word, "video_paths=a.mp4"]))
-    message = render(error.value, ConfigKeys())
+    message = render(error.value, KeyValueArguments())
     assert "takes one feature, got 'resnet,clip'" in message
     assert "`video-features extract resnet,clip PATH…`" in message.replace('"', "")  # Windows may need quotes
 

@@ -1,4 +1,4 @@
-"""Renders the messages of `messages.py` for the running command, and quotes suggested commands for the shell.
+"""Renders the messages of `messages.py` for the running command.
 
 Some settings have two names, such as `fps` and `extraction_fps`. A message uses the name that the user wrote, or else
 the name that the help shows.
@@ -7,9 +7,6 @@ the name that the help shows.
 from __future__ import annotations
 
 import functools
-import re
-import shlex
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -17,6 +14,7 @@ from typing import Any, TypeVar, cast
 
 from ..errors import VideoFeaturesError
 from ..messages import ALIASES, Hint, Message, Setting, to_message
+from ..messages import shell_quote as shell_quote
 from .option_names import find_spellings
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -51,7 +49,7 @@ class CommandOptions:
 
 @dataclass(frozen=True)
 class ConfigKeys:
-    """Formats settings as the keys of config files and `main.py`: `extraction_fps`, unless the user wrote `fps`."""
+    """Formats settings as the keys of config files: `extraction_fps`, unless the user wrote `fps`."""
 
     spellings: Mapping[str, str] = field(default_factory=dict)
 
@@ -59,7 +57,21 @@ class ConfigKeys:
         return setting.as_keyword(self.spellings)
 
 
-Interface = CommandOptions | ConfigKeys
+@dataclass(frozen=True)
+class KeyValueArguments:
+    """Formats settings as the arguments of `main.py`, quoted for the shell: `tail=pad` or `weights.rgb=a.pt`."""
+
+    spellings: Mapping[str, str] = field(default_factory=dict)
+
+    def spell(self, setting: Setting) -> str:
+        key = Setting(setting.name).as_keyword(self.spellings)
+        if setting.value is None:
+            return key
+        value = str(setting.value).lower() if isinstance(setting.value, bool) else setting.value
+        return shell_quote(f"{key}={value}")
+
+
+Interface = CommandOptions | ConfigKeys | KeyValueArguments
 EXTRACT = CommandOptions(None)  # `extract` has an option for every setting, including plug-ins' settings
 _running: Interface | None = None  # a global and not a ContextVar, so that the command's other threads see it
 
@@ -138,17 +150,3 @@ def _to_plain(value: Any, spellings: Mapping[str, str]) -> Any:
 def can_follow(hint: Hint) -> bool:
     """Return whether the running command has the options that a hint suggests. Always True in the Python API."""
     return _running is None or hint.can_follow(_running.spell)
-
-
-def shell_quote(*words: str) -> str:
-    """Join the words of a suggested command, quoted for this system's shell."""
-    if sys.platform != "win32":
-        return shlex.join(words)
-    # cmd.exe only supports double quotes. Backslashes before a double quote are doubled, so they do not escape it.
-    escaped = (re.sub(r'(\\*)("|$)', _escape_for_windows, word) for word in words)
-    return " ".join(word if word == shlex.quote(word) else f'"{word}"' for word in escaped)
-
-
-def _escape_for_windows(match: re.Match[str]) -> str:
-    backslashes, quote = match.groups()
-    return 2 * backslashes + ('\\"' if quote else "")

@@ -17,7 +17,7 @@ from typing import Any
 import click
 import yaml
 
-from .._utils.hints import ConfigKeys, running_command, shell_quote
+from .._utils.hints import KeyValueArguments, running_command, shell_quote
 from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
@@ -91,7 +91,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         click.echo(USAGE + ", ".join(registry.names()))
         return EXIT_OK
     # Messages name each setting as the user spelled it.
-    keys = ConfigKeys(find_spellings(word.partition("=")[0] for word in words))
+    keys = KeyValueArguments(find_spellings(word.partition("=")[0] for word in words))
     with running_command(keys), handle_errors():
         if any(word in VERBOSE_FLAGS for word in words):
             enable_verbose_logging()
@@ -104,7 +104,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     """Parse `key=value` arguments, which override the values in `config=FILE`.
 
-    Raises SettingsError for the `--key value` syntax. The message shows the equivalent `key=value` arguments.
+    Raises SettingsError for the `--key value` syntax. The message shows the closest `key=value` arguments.
     """
     option = next((word for word in words if word.startswith("-")), None)
     if option is not None:
@@ -121,7 +121,10 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     file = values.pop(CONFIG_KEY, None)
     if file is None:
         return values
-    return merge_settings(read_config_values(file, f"{CONFIG_KEY}={file}"), values, registry.names())
+    file_values = read_config_values(file, f"{CONFIG_KEY}={file}")
+    if values.get("devices") is not None:  # the reference tool's configs set `device`, which excludes `devices`
+        file_values.pop("device", None)
+    return merge_settings(file_values, values, registry.names())
 
 
 def _get_feature_name(values: Mapping[str, Any]) -> str:
@@ -166,7 +169,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
 
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
-    """Return the error for the legacy `--key value` syntax. It shows the equivalent `key=value` arguments."""
+    """Return the error for the legacy `--key value` syntax. It shows the closest `key=value` arguments."""
     pairs = [RENAMED_ARGUMENTS.get(pair, pair) for pair in _to_dotlist_syntax(words)]
     is_old_command = any(word.startswith(f"--{FEATURE_TYPE_KEY}") for word in words)
     hints = []

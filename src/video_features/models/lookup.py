@@ -21,7 +21,7 @@ from .._utils.hints import shell_quote
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
-from ..messages import ALIASES
+from ..messages import ALIASES, Message, join_messages
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings import FeatureSettings
@@ -350,8 +350,8 @@ def _choose_owner(model: str, owners: list[str]) -> str:
     """Prefer the feature that the model is named after: resnet18 selects resnet, although timm lists it too."""
     candidates = [feature for feature in owners if model.startswith(feature)] or owners
     if len(candidates) > 1:
-        choices = " or ".join(f"`{feature} --model {shell_quote(model)}`" for feature in candidates)
-        raise SettingsError(f"several features have a model named {model}: write {choices}")
+        choices = join_messages(" or ", (Message("`{} {model_name}`", name, model_name=model) for name in candidates))
+        raise SettingsError(Message("several features have a model named {}: write {}", model, choices))
     return candidates[0]
 
 
@@ -378,8 +378,12 @@ def _select_folder(name: str) -> Selection:
         return Selection(_feature_for_config(name, config), name)
     file = "model.safetensors" if _config_path(name).with_name("model.safetensors").exists() else "pytorch_model.bin"
     raise SettingsError(
-        f"{name} is a timm checkpoint, which is loaded by architecture and file: write "
-        f"`timm --model {config.get('architecture')} --weights {shell_quote(str(Path(name, file)))}`"
+        Message(
+            "{} is a timm checkpoint, which is loaded by architecture and file: write `timm {model_name} {weights}`",
+            name,
+            model_name=config.get("architecture"),
+            weights=Path(name, file),
+        )
     )
 
 

@@ -19,7 +19,7 @@ import click
 
 from ..._utils.hints import render, shell_quote
 from ...errors import OutputError, SettingsError, VideoFeaturesError
-from ...messages import Message, to_message
+from ...messages import Hint, Message, to_message
 from ...models import registry
 from ...models.custom.arguments import open_features
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
@@ -279,11 +279,23 @@ def _drop_inapplicable_keys(
         if is_empty_section or name in IGNORED_KEYS:
             continue
         if is_reference and name in FEATURE_SPECIFIC_KEYS - known:  # a setting of a feature that is not extracted
-            if value is not None:
+            if value is None:
+                continue
+            if name == "device_ids":
+                warnings.append(_explain_device_ids(value, has_device=values.get("device") is not None))
+            else:
                 warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
         else:
             settings[name] = value
     return settings, warnings
+
+
+def _explain_device_ids(value: Any, *, has_device: bool) -> str:
+    """Return the warning for the reference tool's former list of GPU indices, such as `[2, 3]`."""
+    devices = [f"cuda:{index}" for index in re.findall(r"[0-9]+", str(value))]
+    replaced = "device_ids and device" if has_device else "it"
+    hint = Hint("to choose GPUs, replace {} with {devices}", replaced, devices=devices or None)
+    return to_message("device_ids is ignored", hints=[hint])
 
 
 def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
