@@ -102,16 +102,18 @@ class WriteError(OutputError):
 
 def missing_extra_message(subject: str | Setting, extra: str, library: str | None = None) -> str:
     """Return the message for something that needs an optional dependency. `library` is the module that is missing."""
+    from ._installation import suggest_extra  # keeps `import video_features` fast
+
     if library in NEWEST_PYTHONS and sys.version_info[:2] > NEWEST_PYTHONS[library]:
         newest = ".".join(map(str, NEWEST_PYTHONS[library]))
         return Message(
-            '{} needs {}, which has wheels only up to Python {}: use that Python, and pip install "video_features[{}]"',
+            "{} needs {}, which has wheels only up to Python {}: reinstall with that Python and the extra [{}]",
             subject,
             library,
             newest,
             extra,
         )
-    return Message('{} needs an extra: pip install "video_features[{}]"', subject, extra)
+    return Message("{} needs an extra, [{}]: {}", subject, extra, suggest_extra(extra))
 
 
 def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:

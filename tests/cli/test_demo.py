@@ -125,7 +125,7 @@ def test_without_matplotlib_the_demo_prints_its_hits(joined, tmp_path, monkeypat
     run = run_demo(tmp_path / "out")
     assert run.exit_code == 0, run.output
     assert len(parse_hits(run.stdout)) == 2
-    assert 'pip install "video_features[demo]"' in run.stdout
+    assert "needs an extra, [demo]: run" in run.stdout
     assert not (tmp_path / "out" / "demo.png").exists()
 
 
@@ -201,7 +201,7 @@ def test_videos_that_cannot_be_installed_are_named_in_one_line(tmp_path, monkeyp
     monkeypatch.setattr(subprocess, "run", lambda command, **options: subprocess.CompletedProcess(command, 1, b"", b""))
     run = run_demo(tmp_path / "out")
     assert run.exit_code == 1
-    assert 'pip install "video_features[demo]" (missing: no-such-package)' in run.stderr.splitlines()[-1]
+    assert re.search(r"\[demo\]: run `.*` \(missing: no-such-package\)", run.stderr.splitlines()[-1])
     assert not (tmp_path / "out").exists()
 
 

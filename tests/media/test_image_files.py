@@ -226,7 +226,7 @@ def test_tiled_heic_is_assembled(tmp_path: Path) -> None:
 @needs_avif
 @pytest.mark.parametrize(
     ("brand", "reason"),
-    [(b"heic", r"video_features\[heif\]"), (b"mif1", r"video_features\[heif\]"), (b"avif", "pillow>=11.3")],
+    [(b"heic", r"\[heif\]"), (b"mif1", r"\[heif\]"), (b"avif", "pillow>=11.3")],
 )
 def test_missing_library_for_tiled_images_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, brand: bytes, reason: str
@@ -234,7 +234,7 @@ def test_missing_library_for_tiled_images_is_named(
     path = tiled(tmp_path / "a.heic", brand, "AVIF", item=b"av01", header=b"av1C")
     monkeypatch.setitem(sys.modules, "pillow_heif", None)
     monkeypatch.setattr(PIL.features, "check", lambda name: False)
-    with pytest.raises(MediaError, match=rf'a\.heic: a tiled .* image, .* pip install "{reason}", or convert'):
+    with pytest.raises(MediaError, match=rf"a\.heic: a tiled .* image, .*{reason}.*`, or convert"):
         open_source(path)
 
 

@@ -340,7 +340,7 @@ def test_tvl1_is_the_flow_to_the_next_frame() -> None:
 def test_tvl1_without_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch, installed: ModuleType | None) -> None:
     monkeypatch.setitem(sys.modules, "cv2", installed)
     monkeypatch.delitem(sys.modules, "cv2.optflow", raising=False)
-    with pytest.raises(SettingsError, match=r'^flow_type="tvl1" needs an extra: pip install "video_features\[tvl1\]"$'):
+    with pytest.raises(SettingsError, match=r'^flow_type="tvl1" needs an extra, \[tvl1\]: run `.*`$'):
         load("i3d", flow_type="tvl1", device="cpu")
 
 

@@ -355,9 +355,7 @@ def test_missing_transformers_names_the_extra(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     for feature in ("hf_video", "hf_audio"):
-        with pytest.raises(
-            SettingsError, match=rf'{feature} needs an extra: pip install "video_features\[transformers\]"'
-        ):
+        with pytest.raises(SettingsError, match=rf"{feature} needs an extra, \[transformers\]"):
             load(feature, model="org/net", device="cpu")
 
 

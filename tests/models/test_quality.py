@@ -236,7 +236,7 @@ def test_values_do_not_depend_on_the_other_features_of_a_run(tmp_path: Path, sma
 
 def test_missing_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quality, "find_spec", lambda name: None)
-    with pytest.raises(SettingsError, match=r"video_features\[quality\]"):
+    with pytest.raises(SettingsError, match=r"extra, \[quality\]"):
         load("quality")
 
 

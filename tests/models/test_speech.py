@@ -573,5 +573,5 @@ def test_size_in_place_of_a_repository() -> None:
 
 def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("video_features.models.speech.VAD_PACKAGE", "not-installed")
-    with pytest.raises(SettingsError, match=r"video_features\[speech\]"):
+    with pytest.raises(SettingsError, match=r"extra, \[speech\]"):
         load("speech")

@@ -304,7 +304,7 @@ def test_old_pylance_asks_for_an_upgrade_to_add_to_a_newer_dataset(tmp_path: Pat
         pytest.skip("needs the pylance of `make test-lowest`")
     root = shutil.copytree(legacy_formats.FOLDER / "disk" / "lance", tmp_path / "out")  # has a video to pack
     given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", "lance")
-    with pytest.raises(OutputError, match="pip install --upgrade pylance"):
+    with pytest.raises(OutputError, match=r"pip install .*--upgrade pylance"):
         extract(given, "trouble", output=root, **settings).run()
     assert sorted(features.name for features in iter_features(root)) == sorted(given)
 

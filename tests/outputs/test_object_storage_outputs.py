@@ -253,5 +253,5 @@ def test_missing_storage_extra_is_named(videos: list[Path], s3: str, monkeypatch
         return real(name, *given, **more)
 
     monkeypatch.setattr(builtins, "__import__", without_fsspec)
-    with pytest.raises(OutputError, match=r"s3://bucket/out: a URL needs an extra: .*video_features\[remote\]"):
+    with pytest.raises(OutputError, match=r"s3://bucket/out: a URL needs an extra, \[remote\]"):
         extract_colour(videos, f"{s3}/out")

@@ -135,7 +135,7 @@ def test_repr_is_short_and_reads_no_file(tmp_path: Path) -> None:
 
 def test_missing_pandas_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pandas", None)
-    with pytest.raises(ImportError, match="pip install pandas"):
+    with pytest.raises(ImportError, match=r"pip install .*pandas"):
         make_two_streams().to_pandas()
 
 

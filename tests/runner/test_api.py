@@ -154,7 +154,7 @@ def test_coca_embeddings_are_not_normalized() -> None:
 
 def test_a_text_encoder_of_another_library_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    with pytest.raises(SettingsError, match=r"roberta-ViT-B-32/laion2b_s12b_b32k needs an extra: pip inst"):
+    with pytest.raises(SettingsError, match=r"roberta-ViT-B-32/laion2b_s12b_b32k needs an extra, \[transf"):
         load("clip", model="roberta-ViT-B-32/laion2b_s12b_b32k", weights="w.pth")
 
 

@@ -185,7 +185,7 @@ def test_grid_sample_of_constant_maps_is_converted(runtime: str) -> None:
 
 def test_auto_takes_torch_where_openvino_is_not_installed() -> None:
     assert isinstance(create_runtime(spec(UnequalSides), CPU), TorchRuntime)
-    with pytest.raises(SettingsError, match=r'needs an extra: pip install "video_features\[openvino\]"'):
+    with pytest.raises(SettingsError, match=r"needs an extra, \[openvino\]"):
         load("timm", **LITE0, runtime="openvino")
     with pytest.raises(SettingsError, match='runtime="openvino" needs an extra'):  # raised before any process starts
         extract("a.mp4", "timm", **LITE0, runtime="openvino", devices=["cpu", "cpu"])

@@ -131,7 +131,8 @@ def view(
 ) -> None:
     """Start a viewer for FOLDER: play videos next to their features, and search them.
 
-    The viewer runs locally and uploads nothing. It requires the view extra: pip install "video_features[view]".
+    The viewer runs locally and uploads nothing. It requires the view extra. Without it, the command prints how to
+    install it.
     """
     check_not_empty("folder", folder)
     if output is not None:
@@ -189,8 +190,8 @@ def demo(output: str) -> None:
     run downloads CLIP's weights (605 MB). If the weights are unavailable, the demo uses resnet18.a1_in1k and searches
     by example frames instead of text.
 
-    The demo extra includes the sample videos: pip install "video_features[demo]". Without the extra, the demo downloads
-    the videos with pip (2 MB), and draws the figure only if matplotlib is installed.
+    The demo extra includes the sample videos. Without the extra, the demo downloads the videos (2 MB) with pip or uv,
+    and draws the figure only if matplotlib is installed.
     """
     check_not_empty("--output", output)
     from .demo import run_demo

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, SupportsIndex, c
 import numpy as np
 import numpy.typing as npt
 
+from .._installation import suggest_install
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
@@ -513,7 +514,7 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
     try:
         import pandas as pd
     except ModuleNotFoundError as error:
-        raise ImportError("to_pandas needs pandas: pip install pandas") from error
+        raise ImportError(f"to_pandas needs pandas: {suggest_install('pandas')}") from error
 
     columns: dict[str, Any] = {
         "video": pd.Series([features.name] * len(features.start_seconds), dtype=str),

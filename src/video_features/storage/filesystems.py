@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from .._installation import suggest_extra
 from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
 from .paths.locations import display_location, is_http_url, is_remote, is_system_file
 
@@ -42,7 +43,7 @@ def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, 
     except ImportError as cause:
         raise error(
             f"{display_location(url)}: this kind of URL needs a package that is not installed "
-            f'({one_line_message(cause)}); for s3 and https: pip install "video_features[remote]"'
+            f"({one_line_message(cause)}); for s3 and https, {suggest_extra('remote')}"
         ) from None
     except Exception as cause:  # each fsspec backend raises its own error types
         raise error(f"{display_location(url)}: cannot be reached ({describe_url_error(cause, url)})") from None

@@ -516,7 +516,7 @@ def test_ray_needs_its_extra(videos: list[Path], environment: Any, tmp_path: Pat
         return real(name, *args, **kwargs)
 
     monkeypatch.setattr(builtins, "__import__", without_ray)
-    with pytest.raises(SettingsError, match=r'engine="ray" needs an extra: pip install "video_features\[ray\]"'):
+    with pytest.raises(SettingsError, match=r'engine="ray" needs an extra, \[ray\]'):
         list(extract(videos, "trouble", engine="ray", output=tmp_path / "out", device="cpu"))
 
 

@@ -126,7 +126,7 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
       video-features classify features/ --labels data/
       video-features classify new/ --classifier events.safetensors --labels held_out.csv
 
-    This command requires the classify extra: pip install "video_features[classify]".
+    This command requires the classify extra. Without it, the command prints how to install it.
     """
     from ...analysis.classification.classification import format_classification
     from ...analysis.classification.classify import classify as run

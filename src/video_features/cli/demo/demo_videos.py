@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from ..._installation import find_installer
 from ...errors import VideoFeaturesError, missing_extra_message
 
 log = logging.getLogger(__name__)
@@ -23,18 +24,21 @@ def is_installed(package: str) -> bool:
 
 
 def ensure_videos(folder: Path) -> None:
-    """Make the sample videos available. If their package is missing, pip installs it into `folder`, once."""
+    """Make the sample videos available. If their package is missing, pip or uv installs it into `folder`, once."""
     if is_installed(VIDEO_PACKAGE):
         return
     sys.path.append(str(folder))
     if is_installed(VIDEO_PACKAGE):  # an earlier run has installed the package into `folder`
         return
+    installer = find_installer()
+    if installer is None:  # `packaged_video` reports the missing package later
+        return
     click.echo(f"Installing {VIDEO_PACKAGE} into {folder}, for its sample videos (first run only)", err=True)
     options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--target", str(folder)]
-    command = [sys.executable, "-m", "pip", "install", *options, f"{VIDEO_PACKAGE}=={VIDEO_PACKAGE_VERSION}"]
+    command = [*installer, *options, f"{VIDEO_PACKAGE}=={VIDEO_PACKAGE_VERSION}"]
     result = subprocess.run(command, capture_output=True, check=False)
     if result.returncode != 0:  # `packaged_video` reports the missing package later
-        log.debug("pip failed: %s", result.stderr.decode(errors="replace"))
+        log.debug("Installing %s failed: %s", VIDEO_PACKAGE, result.stderr.decode(errors="replace"))
     importlib.invalidate_caches()
 
 

@@ -16,7 +16,7 @@ Run one:          video-features extract NAME PATH…
 More models:      video-features models FEATURE
 NAME can also be any of those models, a Hugging Face repository (facebook/dinov2-small) or a checkpoint folder.
 For a gated model, accept its license at https://huggingface.co/MODEL, then run: hf auth login
-Sizes are approximate. hf_*, embeddinggemma and pe_av need: pip install "video_features[transformers]"\
+Sizes are approximate. hf_*, embeddinggemma and pe_av need the extra [transformers].\
 """
 
 

@@ -12,6 +12,7 @@ import numpy as np
 import PIL.features
 import PIL.Image
 
+from ..._installation import suggest_install
 from ...errors import MediaError, missing_extra_message, one_line_message
 from ..containers.container import Container, close_on_error
 from ..identification.identity import Identity
@@ -45,7 +46,7 @@ def _get_tiled_image_opener(container: Container, identity: Identity) -> Callabl
             return PIL.Image.open
         raise MediaError(
             f"{identity.location}: a tiled AVIF image, which FFmpeg cannot assemble: "
-            f'pip install "pillow>=11.3", {alternative}'
+            f"{suggest_install('pillow>=11.3')}, {alternative}"
         )
     try:
         import pillow_heif

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 from numpy.lib.stride_tricks import sliding_window_view
 
+from ..._installation import suggest_extra
 from ...errors import WeightsError
 from ...weights import unreadable_checkpoint_error
 
@@ -51,7 +52,7 @@ def load_vad_weights(path: Path) -> dict[str, Floats]:
     except Exception as error:  # the library has its own error type
         raise unreadable_checkpoint_error(path, error) from error
     if {name: array.shape for name, array in weights.items()} != SHAPES:
-        raise WeightsError(f'{path}: not the weights of Silero VAD 6; pip install "video_features[speech]"')
+        raise WeightsError(f"{path}: not the weights of Silero VAD 6", hints=[suggest_extra("speech")])
     return weights
 
 
