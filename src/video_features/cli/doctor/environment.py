@@ -7,6 +7,7 @@ import platform
 from collections.abc import Callable, Iterator
 
 from ... import __version__
+from ..._installation import PROJECT, list_requirements
 from ..._utils.logs import log_traceback
 from ...errors import format_exception
 from ...runtimes.base import import_torch
@@ -15,7 +16,7 @@ from ...runtimes.devices import available_devices, describe_device, unusable_gpu
 from ...runtimes.memory_budget import format_gigabytes, machine_memory
 from ...storage.caches.disk_cache import cache_folder, torch_hub_folder
 from ...weights.hub_cache import hub_cache_root
-from .extras import PROJECT, describe_extras, describe_versions, list_requirements
+from .extras import describe_extras, describe_versions
 
 log = logging.getLogger(__name__)
 

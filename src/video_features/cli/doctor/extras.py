@@ -9,13 +9,13 @@ from collections.abc import Iterator
 
 from packaging.requirements import Requirement
 
+from ..._installation import PROJECT, list_requirements
 from ..._utils.logs import log_traceback
 from ..._utils.signals import signals_blocked
 from ...errors import format_exception
 
 log = logging.getLogger(__name__)
 
-PROJECT = "video_features"
 UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
 OPENCV = "opencv-contrib-python-headless"
 # Any of these packages provides `cv2`. Only the extra `tvl1` needs a contrib build.
@@ -53,22 +53,6 @@ def describe_extras() -> list[str]:
     if missing:
         lines.append(f"not installed: {', '.join(missing)}")
     return lines
-
-
-def list_requirements(package: str, extra: str = "") -> list[Requirement]:
-    """Return a package's core requirements on this platform or, with `extra`, the requirements that the extra adds."""
-    requirements = []
-    for requirement in map(Requirement, importlib.metadata.requires(package) or []):
-        marker = requirement.marker
-        is_core = marker is None or marker.evaluate({"extra": ""})
-        is_in_extra = marker is not None and not is_core and marker.evaluate({"extra": extra})
-        is_wanted = is_in_extra if extra else is_core
-        if is_wanted and requirement.name.replace("-", "_") == PROJECT:  # one extra includes others
-            for included in sorted(requirement.extras):
-                requirements += list_requirements(PROJECT, included)
-        elif is_wanted:
-            requirements.append(requirement)
-    return requirements
 
 
 def find_version(package: str) -> str | None:
