@@ -27,7 +27,7 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 	tests/extraction/preprocessing/test_device_transform.py::test_matches_cpu_on_real_videos \
 	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
-# The oldest systems that docs/install.md names, and each supported Python.
+# The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
 PYTHON_VERSIONS := 3.10 3.11 3.12 3.13 3.14 3.15

@@ -13,19 +13,15 @@ nav:
       - tutorial.md
       - features/index.md
       - migration.md
-      - concepts.md
   - Extract:
       - inputs.md
       - sampling.md
-      - feature-settings.md
+      - crops-and-colors.md
       - layers.md
-      - hugging-face.md
-      - checkpoints.md
       - plugins.md
       - python.md
       - streaming.md
       - runs.md
-      - updating.md
       - speed.md
   - Use:
       - results.md
@@ -35,9 +31,9 @@ nav:
       - view.md
       - shots.md
       - speech.md
-      - training-set.md
+      - quality.md
       - duplicates.md
-      - scores.md
+      - evaluate.md
   - Reproduce:
       - recipes.md
       - reproduce.md
@@ -46,11 +42,31 @@ nav:
       - troubleshooting.md
       - cli.md
       - api.md
-      - outputs.md
       - settings.md
-      - edge-cases.md
-      - measurements.md
       - alternatives.md
+      - Inputs:
+          - reference/folders.md
+          - reference/archives.md
+          - reference/tables.md
+          - reference/media.md
+      - Extraction:
+          - reference/models.md
+          - reference/checkpoints.md
+          - reference/sampling.md
+          - reference/layers.md
+          - reference/speech.md
+      - Your own code:
+          - reference/model-api.md
+          - reference/model-changes.md
+          - reference/python.md
+      - Outputs:
+          - outputs.md
+          - reference/updates.md
+          - reference/recipes.md
+      - Machines:
+          - reference/platforms.md
+          - reference/runtimes.md
+          - reference/runs.md
   - Project:
       - changelog.md
       - security.md

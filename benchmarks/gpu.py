@@ -2,7 +2,7 @@
 
     python benchmarks/gpu.py [--minutes 9.5] [--only resnet50,decoding] [--results gpu.json]
     python benchmarks/gpu.py --pack FOLDER     # everything another machine needs besides PyTorch and transformers
-    python benchmarks/gpu.py --write           # puts the saved results into docs/measurements.md
+    python benchmarks/gpu.py --write           # puts the saved results into benchmarks/README.md
 
 Each part runs in its own process, and its results are saved immediately. A part starts only if enough time is left;
 rerunning the command resumes. In a folder from `--pack`, the first command also installs the packed wheels. With
@@ -174,7 +174,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=9.5, help="the time limit of this command")
     parser.add_argument("--only", help=f"comma-separated parts to measure, even if done: {', '.join(PARTS)}")
     parser.add_argument("--results", type=Path, default=RESULTS, help="the file that keeps all results")
-    parser.add_argument("--write", action="store_true", help="measure nothing: write docs/measurements.md")
+    parser.add_argument("--write", action="store_true", help="measure nothing: write benchmarks/README.md")
     parser.add_argument("--pack", type=Path, metavar="FOLDER", help="measure nothing: pack for another machine")
     parser.add_argument(
         "--packages",

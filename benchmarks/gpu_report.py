@@ -1,4 +1,4 @@
-"""The results of gpu.py, and their section of docs/measurements.md."""
+"""The results of gpu.py, and their section of benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 from gpu_cases import CASES
 from harness import markdown_table
 
-DOCUMENT = Path(__file__).parents[1] / "docs" / "measurements.md"
+DOCUMENT = Path(__file__).with_name("README.md")
 MARKERS = "<!-- written by benchmarks/gpu.py -->", "<!-- end of benchmarks/gpu.py -->"
 TARGET_EFFICIENCY = 0.8
 COLUMNS = (
@@ -112,7 +112,7 @@ def format_rate(value: float) -> str:
 
 
 def render_section(results: dict[str, Any]) -> str:
-    """Return the section of docs/measurements.md for the results that gpu.py has saved."""
+    """Return the section of benchmarks/README.md for the results that gpu.py has saved."""
     parts, machine, names = results["parts"], results["machine"], (*CASES, *THROUGHPUT_COLUMNS)
     lines = [(part, line) for part in names for line in parts.get(part, [])]
     good = [(part, {**line, "use": Utilization(**line["use"])}) for part, line in lines if "error" not in line]

@@ -204,6 +204,6 @@ def markdown_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> s
 
 
 def print_table(header: Sequence[str], rows: Iterable[Sequence[object]], *packages: str) -> None:
-    """Print a table for docs/measurements.md, followed by this script's command and the machine."""
+    """Print a table for the docs, followed by this script's command and the machine."""
     command = shlex.join(["python", f"benchmarks/{Path(sys.argv[0]).name}", *sys.argv[1:]])
     print(f"{markdown_table(header, rows)}\n\n`{command}` on {machine(*packages)}.\n", flush=True)

@@ -1,4 +1,4 @@
-"""Times whole commands against other tools, and prints the speed tables of docs/measurements.md.
+"""Times whole commands against other tools, and prints the speed tables of docs/speed.md.
 
     python benchmarks/speed.py [CASE ...] [--repeats 3]
 

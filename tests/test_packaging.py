@@ -94,9 +94,11 @@ def test_the_sdist_contains_what_the_tests_need(dist: Path) -> None:
 
 def test_extras_are_documented_under_their_names(metadata: Message) -> None:
     extras = set(metadata.get_all("Provides-Extra", []))
-    page = (ROOT / "docs" / "install.md").read_text(encoding="utf-8")
-    section = page.partition("## Extras")[2].partition("\n## ")[0]
-    assert set(re.findall(r"^\| `(\w+)` \|", section, flags=re.MULTILINE)) == extras
+    documented = set()
+    for page in (ROOT / "docs" / "install.md", ROOT / "CONTRIBUTING.md"):
+        section = page.read_text(encoding="utf-8").partition("## Extras")[2].partition("\n## ")[0]
+        documented.update(re.findall(r"^\| `(\w+)` \|", section, flags=re.MULTILINE))
+    assert documented == extras
     named = {
         extra
         for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py"))

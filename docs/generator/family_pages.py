@@ -101,7 +101,7 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
         return
     yield (
         "Shapes depend on the checkpoint; `--dry-run` prints them. "
-        "See the [supported architectures](../hugging-face.md)."
+        "See the [supported architectures](../reference/models.md#architectures)."
     )
 
 
@@ -221,7 +221,7 @@ def _describe_weights(weights: Weights) -> list[str]:
         digest = "SHA-256, from the Hub"
     license_text = weights.license or "unknown"
     if weights.is_gated:
-        license_text += " ([gated](index.md#gated-models))"
+        license_text += " ([gated](../reference/models.md#gated-models))"
     return [source, digest, license_text, weights.trained_on or "–"]
 
 
@@ -229,6 +229,7 @@ def _render_parity(name: str) -> Iterator[str]:
     page = f"features/{name}.md"
     compared = read_feature_rows(name, read_page("tests/PARITY.md", page), "Numerical comparisons")
     differences = read_feature_rows(name, read_page("docs/parity.md", page), "Intended differences")
+    differences += read_feature_rows(name, read_page("docs/migration.md", page), "What changes in your arrays")
     if not compared and not differences:
         return
     yield "## Comparison with the original code"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -9,6 +10,7 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from site_links import rewrite_links
 from site_pages import generate_files, link_features
+from site_redirects import write_redirects
 
 from video_features.cli.main import cli
 from video_features.models import registry
@@ -35,4 +37,8 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
     if path in generate_files():
         return markdown
     markdown = rewrite_links(markdown, f"docs/{path}", path)
-    return link_features(markdown) if path == "features/index.md" else markdown
+    return link_features(markdown) if path == "reference/models.md" else markdown
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    write_redirects(Path(config.site_dir))

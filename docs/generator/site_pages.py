@@ -34,4 +34,4 @@ def _iter_files() -> Iterator[tuple[str, str | bytes]]:
 def link_features(text: str) -> str:
     """Link feature names in the first column of tables to their pages."""
     names = "|".join(registry.installed())
-    return re.sub(rf"^\| `({names})` \|", r"| [`\1`](\1.md) |", text, flags=re.MULTILINE)
+    return re.sub(rf"^\| `({names})` \|", r"| [`\1`](../features/\1.md) |", text, flags=re.MULTILINE)

@@ -11,16 +11,14 @@ from __future__ import annotations
 import dataclasses
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from api_reference import render_api
 from command_reference import render_command, render_commands
-from family_info import EMPTY_CELL, FamilyInfo, describe_inputs, format_table
+from family_info import FamilyInfo, format_table
 
-from video_features._utils.option_names import preferred_option
 from video_features.cli.main import cli
 from video_features.model_info.model_catalog import ENTRIES
 from video_features.models import registry
@@ -35,7 +33,7 @@ class Choice:
 
     Attributes:
         name: A name in the model catalog.
-        cpu_time: The time per minute of video, derived from docs/measurements.md.
+        cpu_time: The time per minute of video, derived from docs/speed.md.
     """
 
     task: str
@@ -86,32 +84,10 @@ def render_features() -> str:
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 
 
-def render_settings() -> str:
-    """Return the table of each feature's shapes, and of its options that most features lack."""
-    families = [FamilyInfo(name) for name in registry.installed()]
-    counts = Counter(setting.name for info in families for setting in info.settings)
-    rows = []
-    for info in families:
-        names = [setting.name for setting in info.settings if counts[setting.name] <= len(families) / 2]
-        options = ", ".join(f"`{preferred_option(name)}`" for name in sorted(names))
-        rows.append([f"`{info.name}`", _describe_window(info), info.symbolic_shape, options or EMPTY_CELL])
-    return format_table(["feature", "input per window", "output", "specific options"], rows)
-
-
-def _describe_window(info: FamilyInfo) -> str:
-    if not info.models:
-        return EMPTY_CELL
-    if not info.shapes_are_known:
-        return "depends on the checkpoint"
-    extractor = info.extractor()
-    return "; ".join(describe_inputs(extractor, stream) for stream in extractor.streams)
-
-
 TABLES: dict[str, Callable[[], str]] = {
     "choices": render_choices,
     "gated": render_gated,
     "features": render_features,
-    "settings": render_settings,
     "commands": render_commands,
     "api": render_api,
     **{f"command {name}": partial(render_command, name) for name in cli.commands},

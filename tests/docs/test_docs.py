@@ -100,8 +100,10 @@ def test_generated_tables_are_up_to_date(page: Path, monkeypatch: pytest.MonkeyP
 
 def test_contents_list_every_page() -> None:
     """Readers of the repository have no navigation bar, so they find the pages through contents.md."""
-    linked = re.findall(r"\]\(([\w-]+\.md)\)", (ROOT / "docs" / "contents.md").read_text(encoding="utf-8"))
-    assert {"contents.md", *linked} == {page.name for page in (ROOT / "docs").glob("*.md")}
+    docs = ROOT / "docs"
+    linked = re.findall(r"\]\((\w[\w/-]*\.md)\)", (docs / "contents.md").read_text(encoding="utf-8"))
+    pages = {page.relative_to(docs).as_posix() for page in docs.rglob("*.md") if page.parent.name != "cli"}
+    assert {"contents.md", *linked} == pages
 
 
 def test_package_description_has_absolute_links() -> None:

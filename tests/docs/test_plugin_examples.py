@@ -1,4 +1,4 @@
-"""The plug-in examples of CONTRIBUTING.md and docs/plugins.md work as the pages say."""
+"""The plug-in examples of CONTRIBUTING.md and the manual work as the pages say."""
 
 import re
 from pathlib import Path
@@ -27,7 +27,7 @@ def test_model_file(tmp_path):
 
 @pytest.mark.parametrize(("reduction", "expected"), [("mean", 0.125), ("max", 0.25)])
 def test_audio_model(reduction, expected, tmp_path, monkeypatch):
-    import_example(ROOT / "docs" / "plugins.md", "Checkpoints, settings and predictions", monkeypatch)
+    import_example(ROOT / "docs" / "reference" / "model-api.md", "Checkpoints, settings and predictions", monkeypatch)
     monkeypatch.setattr(registry, "_modules", lambda: {"level": "example"})
     audio = write_audio(tmp_path / "a.wav", np.tile([[0], [-8192]], (16_000, 1)).astype(np.int16))
     features = load("level", model="large", weights=audio, reduction=reduction, device="cpu").extract(audio)

@@ -212,8 +212,12 @@ def test_explicit_setting_overrides_the_recipe(recipe: Path) -> None:
 
 
 def test_the_documentation_compares_every_recipe() -> None:
-    table = (Path(__file__).parents[3] / "docs" / "recipes.md").read_text().partition("\n## ")[0]
-    assert re.findall(r"^\| `(.+?)` \|", table, re.MULTILINE) == list_recipes()
+    docs = Path(__file__).parents[3] / "docs"
+    guide = (docs / "recipes.md").read_text(encoding="utf-8")
+    comparisons = (docs / "reference" / "recipes.md").read_text(encoding="utf-8").partition("## Comparisons")[2]
+    for text in (guide, comparisons):
+        table = text.partition("\n## ")[0]
+        assert re.findall(r"^\| `(.+?)` \|", table, re.MULTILINE) == list_recipes()
 
 
 def test_wrong_recipes_are_explained(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The files and folders that scans skip, such as recycle bins and proxies (low-resolution copies of videos).
 
-docs/edge-cases.md lists them too.
+docs/reference/folders.md lists them too.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1603.03590",
 )
 CARD = ModelCard(
-    embedding="0.2 s of video, with one column per [measure](../training-set.md#measures).",
+    embedding="0.2 s of video, with one column per [measure](../quality.md#measures).",
     papers=(PAPER,),
     colours={"bt601": "The measures are defined on the luma that the video stores"},
 )
