@@ -25,7 +25,7 @@ from video_features.cli.demo import demo_runner, demo_videos, figure
 from video_features.cli.main import cli
 
 LITE0 = "tf_efficientnet_lite0"
-HIT_LINE = re.compile(r"^(.+?) {2,}(\w+\.mp4) +([\d.]+) to ([\d.]+) s +[\d.]+$", re.MULTILINE)
+HIT_LINE = re.compile(r"^(.+?) {2,}(\w+\.mp4) +([\d.]+) to ([\d.]+) s +[\d.]+ s +[\d.]+$", re.MULTILINE)
 
 
 def run_demo(output):

@@ -217,7 +217,7 @@ def test_queries_from_a_file(name: str, content: str, labels: list[str]) -> None
 def test_table_json_saved_file_and_contact_sheet() -> None:
     options = ["--image", "cyan.png", "--like", "a@0", "--top", "1"]
     table = search_output("out", *options, "-o", "hits.csv", "--contact-sheet", "hits.png").splitlines()
-    assert table[0] == "cyan.png" and table[1].split() == ["#", "video", "start", "end", "score"]
+    assert table[0] == "cyan.png" and table[1].split() == ["#", "video", "start", "end", "best", "score"]
     assert table[2].split()[1].endswith("b.mp4") and table[2].split()[2:4] == ["0:01.0", "0:02.0"]
     with Path("hits.csv").open() as file:
         assert [(row["query"], row["start_seconds"]) for row in csv.DictReader(file)] == [

@@ -96,6 +96,13 @@ def test_neighboring_seconds_are_merged_and_slopes_are_no_hits() -> None:
     assert ranges(search("out", "0", top=2, pad_seconds=2.5)) == [("a", 0, 7.5), ("a", 5.5, 12)]
 
 
+def test_a_hit_that_spans_the_video_prints_the_time_of_its_best_frame() -> None:
+    write("a", with_scores(0.3, 0.3, 0.3, 0.31, 0.3))
+    _, header, row = repr(search("out", "0")).splitlines()
+    assert header.split()[-4:] == ["start", "end", "best", "score"]
+    assert row.split()[-4:] == ["0:00.0", "0:05.0", "0:03.5", "0.310"]
+
+
 def test_hits_do_not_span_time_that_was_not_extracted_nor_the_end_of_the_video() -> None:
     write("a", with_scores(0, 0.9, 0.89, 0.88, 0.87), [(0, 1), (1, 2), (2, 3), (60, 61), (61, 62)], seconds=61.2)
     assert ranges(search("out", "0", min_score=0.1)) == [("a", 1, 3), ("a", 60, 61.2)]

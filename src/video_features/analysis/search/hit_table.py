@@ -111,12 +111,16 @@ def _group_by_query(hits: Sequence[Hit]) -> Iterator[tuple[str, list[Hit]]]:
 def _tabulate(hits: Sequence[Hit]) -> tuple[list[str], list[list[str]]]:
     """Return the headers and the cells for the hits of one query."""
     extra_columns = [name for name in ("probability", "sentence") if name in hits[0].columns]
+    is_spoken = "sentence" in extra_columns  # spoken words have no best frame
+    time_columns = ["start", "end"] if is_spoken else ["start", "end", "best"]
     rows = []
     for hit in hits:
         times = [_format_clock(hit.start_seconds), _format_clock(hit.end_seconds)]
+        if not is_spoken:
+            times.append(_format_clock(hit.best_seconds))
         extras = [_format_extra(hit.columns[name]) for name in extra_columns]
         rows.append([str(hit.rank), format_path(hit.path), *times, f"{hit.score:.3f}", *extras])
-    return ["#", "video", "start", "end", "score", *extra_columns], rows
+    return ["#", "video", *time_columns, "score", *extra_columns], rows
 
 
 def _format_extra(value: str | float) -> str:

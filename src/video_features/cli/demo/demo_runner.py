@@ -92,8 +92,8 @@ def _format_hits(results: Sequence[QueryResult]) -> str:
     for result in results:
         hit = result.best_hit
         time_range = f"{hit.start_seconds:.1f} to {hit.end_seconds:.1f} s"
-        rows.append([result.title, result.video.name, time_range, f"{hit.score:.3f}"])
-    return format_full_table(["query", "video", "time", "score"], rows)
+        rows.append([result.title, result.video.name, time_range, f"{hit.best_seconds:.1f} s", f"{hit.score:.3f}"])
+    return format_full_table(["query", "video", "time", "best", "score"], rows)
 
 
 def _list_next_commands(demo: DemoSearch) -> list[str]:
