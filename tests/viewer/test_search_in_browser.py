@@ -203,6 +203,58 @@ def test_saved_results_equal_those_of_search(open_page: Any, run: Path, tmp_path
     assert [float(row.score) for row in saved] == pytest.approx([hit.score for hit in expected], abs=1e-4)
 
 
+def test_only_the_checked_hits_are_saved(open_page: Any, tmp_path: Path) -> None:
+    def save() -> list[tuple[int, float]]:
+        file = download(page, page.get_by_role("button", name="JSON"), tmp_path / "hits.json")
+        return [(row["rank"], row["score"]) for row in json.loads(file.read_text())]
+
+    write_scores(tmp_path / "out", tmp_path / "a.mp4", [0.2, 0.4, 0.3])
+    with serving(tmp_path / "out") as other:
+        page = open_page(other + SEARCH)
+        page.get_by_text("Ranked by cosine similarity").wait_for()
+        checkboxes = page.locator(".spans").get_by_role("checkbox")
+        checkboxes.nth(1).uncheck()
+        page.get_by_role("link", name="1. a.mp4").click()
+        page.evaluate("update()")  # as when the run changes: the search is then repeated
+        page.get_by_role("link", name="Back to the results").click()
+        page.get_by_text("2 of 3").wait_for()
+        assert save() == [(1, 0.4), (3, 0.2)]
+
+        page.get_by_label("Save all").check()
+        assert save() == [(1, 0.4), (2, 0.3), (3, 0.2)]
+        page.get_by_label("Save all").uncheck()
+        playwright.expect(page.get_by_role("button", name="Clips")).to_be_disabled()
+        checkboxes.nth(1).press("Space")
+        assert save() == [(2, 0.3)]
+        checkboxes.nth(1).press("/")
+        playwright.expect(page.locator("#text")).to_be_focused()
+        page.close()
+
+
+def test_choices_outlast_updates_and_cover_hits_that_are_not_rendered(open_page: Any, tmp_path: Path) -> None:
+    """While the folder is being read, the results are partial, and the viewer requests them again."""
+    is_final = False
+
+    def respond(route: Any) -> None:
+        found = route.fetch().json()
+        if not is_final:
+            found.update(spans=found["spans"][1:3], is_final=False)
+        route.fulfill(json=found)
+
+    write_transcript(tmp_path / "out", tmp_path / "a.mp4", ["yes."] * 200)  # one word per second
+    with serving(tmp_path / "out") as other:
+        page = open_page(other)
+        page.route("**/api/said?*", respond)
+        search_for(page, "yes")
+        page.get_by_label("Save a.mp4 0:01.0–0:02.0").dispatch_event("click")
+        is_final = True
+        page.get_by_text("199 of 200").wait_for()
+        playwright.expect(page.get_by_label("Save a.mp4 0:01.0–0:02.0")).not_to_be_checked()
+        file = download(page, page.get_by_role("button", name="JSON"), tmp_path / "hits.json")
+        assert [row["start_seconds"] for row in json.loads(file.read_text())] == [0, *range(2, 200)]
+        page.close()
+
+
 def test_the_query_survives_opening_a_hit(open_page: Any) -> None:
     search_for(page := open_page(), "3")
     page.locator(".spans > li > a").first.click()

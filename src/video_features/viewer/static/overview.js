@@ -65,8 +65,10 @@ class OverviewPage {
     if (corners !== this.corners) return;
     const title = `${pluralize(spans.length, "segment")} of ${pluralize(new Set(spans.map((span) => span.video)).size, "video")} selected`;
     const clear = h("button", { type: "button", onclick: () => this.map.choose(null) }, "Clear");
-    this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("p", { class: "tools" }, spans.length > 0 && saveAs(() => spans), clear)),
-      h("div", { class: "scrolled" }, spanList(spans)));
+    const chooser = new SpanChooser(`region ${this.feature} ${corners}`, "parts");
+    chooser.setSpans(spans);
+    this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("div", { class: "tools" }, spans.length > 0 && chooser.element, clear)),
+      h("div", { class: "scrolled" }, spanList(chooser)));
     this.region.scrollIntoView({ block: "nearest" }); // the map stays in view while the grid scrolls
   }
 
