@@ -183,6 +183,13 @@ def min_cosine(embeddings: npt.NDArray[np.float32], expected: npt.NDArray[np.flo
     return float(((embeddings * expected).sum(axis=1) / norms).min())
 
 
+def relative_errors(embeddings: npt.NDArray[np.float32], expected: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    """Return ‖embedding − expected‖ / ‖expected‖ for corresponding embeddings (N, D)."""
+    if embeddings.shape != expected.shape:
+        raise ValueError(f"expected the shape {expected.shape}, but got {embeddings.shape}")
+    return np.linalg.norm(embeddings - expected, axis=1) / np.linalg.norm(expected, axis=1)
+
+
 def machine(*packages: str) -> str:
     """Describe the CPU, the system and the versions of our main dependencies and of `packages`."""
     cpu, cores = platform.processor(), os.cpu_count()
