@@ -12,6 +12,7 @@ from released_functions import compute_extractor_digest, compute_function_digest
 
 from video_features.extraction import ImageTransform
 from video_features.models.custom.object_digest import hash_object
+from video_features.models.s3d import S3D
 
 DIGESTS = {
     (3, 11): "e16fc74532c1e4de 23f7baf96f39b519 5f93e742309c05b9 e2e9ec68ba176eff 41fe45b989b69124 0a21f2f10bba27c1",
@@ -61,6 +62,12 @@ def test_loaded_extractor_has_its_released_digest():
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="not recorded for this Python's pickles")
 def test_stream_has_its_released_digest():
     assert compute_stream_digest() == "3aa7007f"
+
+
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="not recorded for this Python's pickles")
+def test_stream_of_a_tuned_family_has_its_released_digest():
+    (stream,) = S3D.build(S3D.Settings(), predict=False).streams
+    assert hash_object(stream.vf_model_slot)[:8] == "ccf9e1c2"  # in d2e9e0b
 
 
 def test_later_field_counts_only_with_a_value():

@@ -445,7 +445,9 @@ def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
         reduced = _with_state(reduced, None)
     # Every `Stream` has a `ModelSlot`. Restore the attribute that it had in 0.4.0, which saved digests include.
     if isinstance(value, ModelSlot):
-        return _with_state(reduced, {"legacy_verdicts": {}, **read(vars(value))})
+        state = {"legacy_verdicts": {}, **read(vars(value))}
+        state.pop("tunable_builder", None)  # affects only the speed, and saved digests lack it
+        return _with_state(reduced, state)
     if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`
         return _with_state(reduced, get_stable_state(value))
     return reduced
