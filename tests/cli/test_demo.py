@@ -78,6 +78,14 @@ def test_without_clip_the_demo_says_why_and_searches_by_example(joined, tmp_path
     assert (shaded[0], shaded[-1]) == pytest.approx((0.5, 1.0), abs=0.01)
 
 
+def test_first_demo_converts_nothing_although_another_model_is_converted(tmp_path, monkeypatch):
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path))
+    (tmp_path / "hub/video_features/openvino/another_model").mkdir(parents=True)
+    monkeypatch.setattr(demo_runner, "extract", lambda *arguments, **settings: settings)
+    _, settings = demo_runner._prepare_extraction([], tmp_path / "out")
+    assert settings["runtime"] == "torch"
+
+
 @pytest.mark.slow
 def test_second_demo_ignores_other_videos_and_suggests_commands_that_work(joined, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

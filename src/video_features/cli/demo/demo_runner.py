@@ -17,8 +17,7 @@ from ...api import extract
 from ...errors import WeightsError, missing_extra_message
 from ...messages import Message
 from ...runner.lazy_run import Run
-from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
-from ...storage.caches.disk_cache import cache_folder
+from ...storage.caches.disk_cache import cache_folder, code_digest, read_cache_entry, write_cache_entry
 from ...storage.write_guard import GuardedFolder, WriteGuard
 from ...weights.resolve import DownloadError
 from ..error_handling import EXIT_FAILED, EXIT_OK
@@ -32,6 +31,7 @@ log = logging.getLogger(__name__)
 FPS = 4  # enough to find a moment of one second
 BATCH_SIZE = 4  # the first demo uses PyTorch, where CLIP is 1.6 times slower without batching
 FIGURE_NAME = "demo.png"
+HAS_RUN_ENTRY = "facts/demo_has_run.json"  # in the cache folder
 PROGRAM = "video-features"
 
 
@@ -51,6 +51,7 @@ def run_demo(output: Path) -> int:
     if summary.failures:
         return EXIT_FAILED
     click.echo(summary.text, err=True)
+    write_cache_entry(cache_folder() / HAS_RUN_ENTRY, code_digest(__name__), "true")
 
     results = [run_query(demo, query, output, videos) for query in demo.queries]
     click.echo(f"\nThe best hit of each query, with {demo.title}:\n\n{_format_hits(results)}\n")
@@ -73,7 +74,7 @@ def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearc
     Returns the demo's queries for the chosen model, and the run, which has not started yet.
     """
     # The first demo skips the conversion to OpenVINO, which takes longer than it saves on these few frames.
-    runtime = "auto" if (cache_folder() / OPENVINO_CACHE_FOLDER).exists() else "torch"
+    runtime = "auto" if _has_demo_run() else "torch"
     settings: dict[str, Any] = {"fps": FPS, "batch_size": BATCH_SIZE, "runtime": runtime}
 
     def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
@@ -90,6 +91,11 @@ def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearc
     except DownloadError as error:
         cause = f"the demo needs CLIP or {EXAMPLE_SEARCH.model}, and neither is available"
         raise WeightsError(Message("{}. {}", cause, clip_error)) from error
+
+
+def _has_demo_run() -> bool:
+    """Return whether the demo has run with this version of the package. An upgrade invalidates converted models."""
+    return read_cache_entry(cache_folder() / HAS_RUN_ENTRY, code_digest(__name__)) is not None
 
 
 def _format_hits(results: Sequence[QueryResult]) -> str:
