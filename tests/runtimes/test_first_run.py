@@ -101,6 +101,15 @@ def test_model_is_converted_although_the_lock_cannot_be_created():
     assert list_runtimes(ModelRunner(SPEC, Placement(CPU, "openvino")), 1) == ["openvino"]
 
 
+def test_no_process_is_started_if_the_cache_is_not_writable(caplog):
+    cache_folder().parent.mkdir(parents=True)
+    cache_folder().write_text("not a folder")
+    runner = ModelRunner(SPEC, Placement(CPU))
+    runner.defer_conversions(lambda method, batch: pytest.fail("the conversion could not be saved"))
+    assert list_runtimes(runner, 2) == ["torch", "torch"]
+    assert caplog.text.count("the cache is not writable") == 1
+
+
 class Difference(nn.Module):
     def encode(self, items):
         return 2 * items, -items

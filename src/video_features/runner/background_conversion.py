@@ -98,7 +98,7 @@ def _start_process(function: Callable[[], None]) -> threading.Event | None:
                 creationflags=getattr(subprocess, "DETACHED_PROCESS", 0),  # Windows
             )
     except OSError as error:
-        log.debug("A later run converts the models, because no process can be started: %s", error)
+        log.debug("Cannot start a process to convert the model: %s", error)
         _process_slot.release()
         has_ended.set()
         return has_ended

@@ -197,11 +197,22 @@ class OpenVinoRuntime:
             # The shape is converted. Load it now, unless the background thread is responsible for compiling it.
             return pending is not None and pending.shape == shape
         if pending is None:
-            has_ended = self.start_conversion(method, batch)
-            if has_ended is not None:
-                log.info("Converting %s to OpenVINO in a process that may outlive this one", self._spec.model)
-                self._pending = _PendingConversion(shape, has_ended)
+            self._convert_in_background(shape, method, batch)
         return True
+
+    def _convert_in_background(self, shape: str, method: str, batch: Any) -> None:
+        assert self.start_conversion is not None
+        try:
+            self._cache.check_writable()  # the other process returns its result through the cache
+        except OSError as error:
+            self._unsupported_shapes.add(shape)
+            cause = f"{self._spec.model} stays in PyTorch, because the cache is not writable ({error})"
+            log.warning(to_message(cause, hints=["to use OpenVINO, set TORCH_HOME to a writable folder"]))
+            return
+        has_ended = self.start_conversion(method, batch)
+        if has_ended is not None:
+            log.info("Converting %s to OpenVINO in a process that may outlive this one", self._spec.model)
+            self._pending = _PendingConversion(shape, has_ended)
 
     def _compile_pending(self, shape: str) -> None:
         compiled = self._load(shape)  # compile outside the lock, so that forward passes can continue

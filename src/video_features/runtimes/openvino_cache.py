@@ -49,6 +49,12 @@ class OpenVinoCache:
     def contains(self, shape: str) -> bool:
         return os.path.isdir(self._get_entry(shape))  # noqa: PTH112  # `Path.is_dir` raises in an unreadable folder
 
+    def check_writable(self) -> None:
+        """Raise OSError if a converted model cannot be saved."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        if not os.access(self._folder, os.W_OK):
+            raise PermissionError(f"{self._folder} is read-only")
+
     def load(self, shape: str, compile_file: Callable[[Path], Any]) -> Any | None:
         """Return the compiled model for a shape, or None if it is missing or damaged."""
         folder = self._get_entry(shape)
