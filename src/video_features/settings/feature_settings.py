@@ -131,7 +131,7 @@ class FeatureSettings:
     runtime: Literal["auto", "torch", "compile", "openvino"] = setting(
         "auto",
         "Inference runtime: torch, compile (torch.compile) or openvino. auto selects OpenVINO on a CPU if it is "
-        "installed, and PyTorch otherwise. torch is plain PyTorch, without our GPU optimizations.",
+        "installed, and PyTorch otherwise. On a GPU, torch is plain PyTorch, without our optimizations.",
         group=Group.SPEED,
         changes_values=False,
     )
