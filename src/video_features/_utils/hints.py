@@ -13,8 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
 from ..errors import VideoFeaturesError
-from ..messages import ALIASES, Hint, Message, Setting, to_message
-from ..messages import shell_quote as shell_quote
+from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
 from .option_names import find_spellings
 
 Function = TypeVar("Function", bound=Callable[..., Any])

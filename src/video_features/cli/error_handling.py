@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from .._utils.hints import EXTRACT, CommandOptions, render, running_command, shell_quote
+from .._utils.hints import EXTRACT, CommandOptions, render, running_command
 from .._utils.logs import PACKAGE, get_record_message, is_verbose, log_traceback, route_hub_logs
 from .._utils.option_names import find_spellings
 from .._utils.signals import EXIT_INTERRUPTED
@@ -28,7 +28,7 @@ from ..errors import (
     iter_causes,
     redact_urls,
 )
-from ..messages import ALIASES, Message, either, to_message
+from ..messages import ALIASES, Message, either, shell_quote, to_message
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names

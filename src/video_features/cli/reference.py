@@ -17,10 +17,11 @@ from typing import Any
 import click
 import yaml
 
-from .._utils.hints import KeyValueArguments, running_command, shell_quote
+from .._utils.hints import KeyValueArguments, running_command
 from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
+from ..messages import shell_quote
 from ..models import registry
 from ..models.custom.arguments import open_feature
 from ..models.custom.base import CustomFeature

@@ -13,7 +13,6 @@ from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
-from .._utils.hints import shell_quote
 from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
@@ -27,7 +26,7 @@ from ..media.timeline.segments import Segment
 from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
-from ..messages import ALIASES, Hint, Message, Setting, to_message
+from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings

@@ -17,11 +17,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from .._utils.hints import shell_quote
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
-from ..messages import ALIASES, Message, join_messages
+from ..messages import ALIASES, Message, join_messages, shell_quote
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings import FeatureSettings

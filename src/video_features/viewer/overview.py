@@ -11,12 +11,13 @@ from typing import Any
 
 import numpy as np
 
-from .._utils.hints import render, shell_quote
+from .._utils.hints import render
 from ..analysis.duplicates.find_duplicates import find_duplicates_in
 from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.ranking import SearchHit
 from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_steps
 from ..errors import escape_unprintable
+from ..messages import shell_quote
 from ..outputs.readers.feature_set import FeatureSet
 from ..results.vectors import l2_normalize, sample_evenly
 from ..storage.paths.locations import display_location

@@ -10,10 +10,9 @@ import urllib.parse
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from .._utils.hints import shell_quote
 from .._utils.legacy_names import legacy_fields
 from ..errors import WeightsError, one_line_message
-from ..messages import Hint, Message, Setting, either
+from ..messages import Hint, Message, Setting, either, shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import torch_hub_folder
 from ..storage.paths.locations import NOT_UTF8, display_location, why_not_a_file

@@ -20,7 +20,6 @@ from typing import IO, TYPE_CHECKING, Any
 import numpy as np
 from PIL import Image, UnidentifiedImageError
 
-from ..._utils.hints import shell_quote
 from ..._utils.logs import log_and_ignore
 from ...errors import (
     MediaError,
@@ -39,7 +38,7 @@ from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
-from ...messages import Hint, Message, either, name_choices, to_message
+from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
 from ...models.registry import family
 from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos

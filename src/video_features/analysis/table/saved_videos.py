@@ -6,9 +6,8 @@ import logging
 from collections.abc import Iterable
 from functools import cached_property
 
-from ..._utils.hints import shell_quote
 from ...errors import OutputError, SettingsError, pluralize
-from ...messages import Hint, name_choices
+from ...messages import Hint, name_choices, shell_quote
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo

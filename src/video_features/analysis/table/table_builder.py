@@ -11,10 +11,9 @@ from typing import Any
 
 import numpy as np
 
-from ..._utils.hints import shell_quote
 from ...errors import SettingsError, escape_unprintable, pluralize
 from ...media.timeline.segments import Segment
-from ...messages import Hint, Message, name_choices
+from ...messages import Hint, Message, name_choices, shell_quote
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from ..._utils.hints import shell_quote
 from ..._utils.strict_json import dump_json
+from ...messages import shell_quote
 from ...storage.paths.locations import display_location, join_location, parse_location
 from .. import completion
 from ..hidden_aliases import AliasedOption

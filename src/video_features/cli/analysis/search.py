@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from ..._utils.hints import shell_quote
 from ..._utils.strict_json import dump_json
 from ...errors import escape_unprintable, pluralize
+from ...messages import shell_quote
 from ...storage.paths.locations import display_location
 from .. import completion
 from ..hidden_aliases import AliasedOption

@@ -11,11 +11,10 @@ from typing import Any
 
 import click
 
-from ..._utils.hints import shell_quote
 from ..._utils.text_tables import format_full_table
 from ...api import extract
 from ...errors import WeightsError, missing_extra_message
-from ...messages import Message
+from ...messages import Message, shell_quote
 from ...runner.lazy_run import Run
 from ...storage.caches.disk_cache import cache_folder, code_digest, read_cache_entry, write_cache_entry
 from ...storage.write_guard import GuardedFolder, WriteGuard

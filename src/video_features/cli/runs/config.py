@@ -17,9 +17,9 @@ from typing import Any
 
 import click
 
-from ..._utils.hints import render, shell_quote
+from ..._utils.hints import render
 from ...errors import OutputError, SettingsError, VideoFeaturesError
-from ...messages import Hint, Message, to_message
+from ...messages import Hint, Message, shell_quote, to_message
 from ...models import registry
 from ...models.custom.arguments import open_features
 from ...models.custom.model_file import check_not_a_model_file, is_model_file

@@ -18,10 +18,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from ..._utils.hints import shell_quote
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, format_exception
-from ...messages import to_message
+from ...messages import shell_quote, to_message
 from ...storage.atomic_write import short_hash
 from .base import CustomFeature, ModelIdentity, is_library_path
 from .stale_imports import runs_older_code

@@ -10,8 +10,8 @@ from pathlib import Path
 from posixpath import dirname
 from tempfile import TemporaryDirectory
 
-from ..._utils.hints import shell_quote
 from ...errors import OutputError
+from ...messages import shell_quote
 from ...storage.http.retries import call_hub_with_retries
 from ...storage.paths.locations import absolute_path
 

@@ -16,8 +16,8 @@ from string import ascii_lowercase
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
-from ..._utils.hints import shell_quote
 from ...errors import escape_unprintable
+from ...messages import shell_quote
 from .locations import URL_PREFIX, is_http_url, is_remote, to_local_path
 
 TAR_EXTENSION = r"(?:tar(?:\.(?:gz|bz2|xz|zstd?))?|tgz|tbz2?|txz|tzst)"
