@@ -1,7 +1,7 @@
 """Every family converts to OpenVINO, and then computes what PyTorch does. A fallback to PyTorch is a failure.
 
 test_model_parity.py converts the reference's models, test_warm_runs.py each architecture of transformers,
-test_shots.py the published TransNetV2, and runtimes/test_first_run.py timm's EfficientNet.
+test_shots.py the published TransNetV2, and cli/test_doctor.py timm's EfficientNet.
 """
 
 import numpy as np

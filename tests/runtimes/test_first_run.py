@@ -139,11 +139,12 @@ def test_pytorch_stands_in_until_a_conversion_has_ended(succeeds, caplog):
     assert runner(encodings)[0].tolist() == [[3, 6]]
 
 
-def test_second_command_uses_the_conversion_of_the_first(carphone, tmp_path):
+def test_second_command_uses_the_conversion_of_the_first(carphone, synthetic_checkpoint, tmp_path):
     """A user's first three commands, with the defaults that conftest.py turns off. It belongs in `make test`."""
+    weights = synthetic_checkpoint("resnet", "resnet18")
 
     def run(folder):
-        arguments = ["extract", "tf_efficientnet_lite0", carphone, "--fps", "1", "-o", tmp_path / folder]
+        arguments = ["extract", "resnet18", carphone, "--weights", weights, "--fps", "1", "-o", tmp_path / folder]
         environment = {**os.environ, "PYTHONWARNINGS": "error::ResourceWarning"}
         command = [sys.executable, "-m", "video_features", *arguments]
         result = subprocess.run(command, capture_output=True, text=True, check=True, env=environment)
@@ -152,7 +153,7 @@ def test_second_command_uses_the_conversion_of_the_first(carphone, tmp_path):
     messages, first = run("first")
     assert messages.count("Converting") == 1 and "Warning" not in messages
     messages, second = run("second")
-    assert "Converting" not in messages and second.record["runtime"]["timm"].startswith("openvino")
+    assert "Converting" not in messages and second.record["runtime"]["resnet"].startswith("openvino")
     np.testing.assert_allclose(second.embeddings, first.embeddings, atol=1e-4 * np.abs(first.embeddings).max())
     messages, resumed = run("first")
     assert "1 skipped" in messages and resumed == first
