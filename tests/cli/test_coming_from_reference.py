@@ -88,3 +88,12 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
     config.write_text("device: cuda:0\n")
     request = dotlist_to_request(parse_dotlist([*command, f"config={config}", advice]))
     assert request.run.device_names == ["cuda:2", "cuda:13"]
+
+
+def test_advice_for_a_timm_folder_has_the_syntax_of_the_command(tmp_path):
+    (tmp_path / "config.json").write_text('{"architecture": "resnet18", "pretrained_cfg": {}}')
+    assert "model_name=resnet18" in CliRunner().invoke(cli, [f"feature_type={tmp_path}"]).output
+    assert "--model resnet18" in CliRunner().invoke(cli, ["extract", str(tmp_path), "a.mp4"]).output
+    without_weights_option = CliRunner().invoke(cli, ["weights", "fetch", str(tmp_path)]).output
+    assert "timm checkpoint" in without_weights_option
+    assert "weights=" not in without_weights_option

@@ -101,7 +101,7 @@ def test_explicit_model_overrides_a_well_known_name() -> None:
         ("siglip,google/siglip-base-patch16-224", {}, "are the same model"),
         ("siglip,dinov2", {"model": "facebook/dinov2-small"}, "in place of one of them"),
         ("resnet18", {"model_name": "resnet34"}, "two models are given"),
-        ("vit_base_patch16_224", {}, '`timm model="vit_base_patch16_224"` or `videomae_v2 model='),
+        ("vit_base_patch16_224", {}, 'timm, videomae_v2; use .* with model="vit_base_patch16_224"'),
         ("siglpi", {}, r"did you mean siglip\?"),
         ("yolo", {}, "unknown feature 'yolo'; see `video-features models`$"),
     ],

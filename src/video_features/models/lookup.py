@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
-from ..messages import ALIASES, Message, join_messages, shell_quote
+from ..messages import ALIASES, Hint, shell_quote
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings import FeatureSettings
@@ -349,8 +349,10 @@ def _choose_owner(model: str, owners: list[str]) -> str:
     """Prefer the feature that the model is named after: resnet18 selects resnet, although timm lists it too."""
     candidates = [feature for feature in owners if model.startswith(feature)] or owners
     if len(candidates) > 1:
-        choices = join_messages(" or ", (Message("`{} {model_name}`", name, model_name=model) for name in candidates))
-        raise SettingsError(Message("several features have a model named {}: write {}", model, choices))
+        raise SettingsError(
+            f"several features have a model named {model}: {', '.join(candidates)}",
+            hints=[Hint("use one of these features with {model_name}", model_name=model)],
+        )
     return candidates[0]
 
 
@@ -376,14 +378,12 @@ def _select_folder(name: str) -> Selection:
     if "pretrained_cfg" not in config:
         return Selection(_feature_for_config(name, config), name)
     file = "model.safetensors" if _config_path(name).with_name("model.safetensors").exists() else "pytorch_model.bin"
-    raise SettingsError(
-        Message(
-            "{} is a timm checkpoint, which is loaded by architecture and file: write `timm {model_name} {weights}`",
-            name,
-            model_name=config.get("architecture"),
-            weights=Path(name, file),
-        )
+    hint = Hint(
+        "use the feature timm with {model_name} and {weights}",
+        model_name=config.get("architecture"),
+        weights=Path(name, file),
     )
+    raise SettingsError(f"{name} is a timm checkpoint, which is loaded by architecture and file", hints=[hint])
 
 
 def _select_repository(name: str) -> Selection:
