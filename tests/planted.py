@@ -310,7 +310,7 @@ FAULTS = [
     Fault(
         "a damaged conversion is used",
         "runtimes/openvino_cache.py",
-        "if _sha256(folder / name) != expected:",
+        "if get_file_crc32(folder / name) != expected:",
         "if False:",
         "runtimes/test_runtimes.py -k damaged_conversion",
     ),
@@ -332,8 +332,8 @@ FAULTS = [
     Fault(
         "a changed checkpoint counts as the old one",
         "weights/digests.py",
-        "info.st_size, info.st_mtime_ns, info.st_ctime_ns, info.st_ino, info.st_dev",
-        "info.st_dev",
+        "status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_dev",
+        "status.st_dev",
         "weights/test_digests.py",
     ),
     # Files
