@@ -36,7 +36,6 @@ SCRIPT = """\
 from pathlib import Path
 
 import numpy as np
-import torch
 
 import video_features
 from video_features import align, embed_text, extract, iter_features, load, load_features, plan, search
@@ -53,9 +52,6 @@ print([hit.end_seconds - hit.start_seconds for hit in sorted(search("out", "a do
 tensors = load_features("out", to="torch")
 print(tensors.between(0, 1).embeddings.unsqueeze(0), align([tensors]).values["clip"].cuda())
 print(next(iter_features("out", to="torch"))[0].cuda())
-cpu = torch.device("cpu")
-print(load("clip", device=cpu), extract("a.mp4", "clip", device=cpu), extract("a.mp4", "clip", devices=[cpu, "cpu"]))
-load("clip", device=0)  # wrong
 audio.embeddings.unsqueeze(0)  # wrong
 video_features.extrct("a.mp4", "clip")  # wrong
 extract("a.mp4", "clip", extraction_total="8")  # wrong

@@ -111,7 +111,7 @@ def test_extras_are_documented_under_their_names(metadata: Message) -> None:
 def test_one_version_everywhere(metadata: Message) -> None:
     assert metadata["Version"] == __version__
     assert f"\nversion: {__version__}\n" in (ROOT / "CITATION.cff").read_text(encoding="utf-8")
-    assert f"\n## {__version__}\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    assert f"\n## {__version__} (" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
 
 
 def test_the_commands_of_the_wheel_run(programs: Path, tmp_path: Path) -> None:
