@@ -33,7 +33,7 @@ class Choice:
 
     Attributes:
         name: A name in the model catalog.
-        cpu_time: The time per minute of video, derived from docs/speed.md.
+        cpu_time: The time per minute of video, from benchmarks/model_choices.py or docs/speed.md.
     """
 
     task: str
@@ -43,13 +43,13 @@ class Choice:
 
 
 CHOICES = (
-    Choice("search by text: best hits", "siglip", "--fps 1", "20 s"),
-    Choice("search by text: faster", "clip", "--fps 1"),
-    Choice("classify or match scenes and objects", "dinov2", "--fps 1"),
-    Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "12 s"),
+    Choice("search by text: best hits", "siglip", "--fps 1", "35 s"),
+    Choice("search by text: faster", "clip", "--fps 1", "23 s"),
+    Choice("classify or match scenes and objects", "dinov2", "--fps 1", "43 s"),
+    Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "31 s"),
     Choice("recognize actions", "s3d", cpu_time="33 s"),
     Choice("classify audio", "vggish", cpu_time="2 s"),
-    Choice("[transcribe speech](../speech.md)", "speech"),
+    Choice("[transcribe speech](../speech.md)", "speech", cpu_time="31 s"),
     Choice("optical flow: more accurate", "raft", "--side-size 256", "about 20 min"),
     Choice("optical flow: faster", "pwc", "--side-size 256", "about 8 min"),
 )
