@@ -167,4 +167,4 @@ def test_loaded_extractors_convert_in_one_announced_process(monkeypatch, caplog)
     assert get_runtime(first) == "torch"
     wait_until(lambda: get_runtime(second) == "openvino")
     wait_until(lambda: get_runtime(first) == "openvino")
-    assert caplog.text.count("in a process that may outlive this one") == 1
+    assert caplog.text.count("in a process that may outlive your program") == 1

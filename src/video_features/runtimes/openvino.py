@@ -211,7 +211,7 @@ class OpenVinoRuntime:
             return
         has_ended = self.start_conversion(method, batch)
         if has_ended is not None:
-            log.info("Converting %s to OpenVINO in a process that may outlive this one", self._spec.model)
+            log.info("Converting %s to OpenVINO in a process that may outlive your program", self._spec.model)
             self._pending = _PendingConversion(shape, has_ended)
 
     def _compile_pending(self, shape: str) -> None:
