@@ -90,6 +90,11 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
     assert request.run.device_names == ["cuda:2", "cuda:13"]
 
 
+def test_negative_device_id_names_no_gpu(caplog):
+    dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", "device_ids=-1"]))
+    assert "device_ids is ignored" in caplog.text and "cuda:" not in caplog.text
+
+
 def test_advice_for_a_timm_folder_has_the_syntax_of_the_command(tmp_path):
     (tmp_path / "config.json").write_text('{"architecture": "resnet18", "pretrained_cfg": {}}')
     assert "model_name=resnet18" in CliRunner().invoke(cli, [f"feature_type={tmp_path}"]).output

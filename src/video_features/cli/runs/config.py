@@ -292,7 +292,8 @@ def _drop_inapplicable_keys(
 
 def _explain_device_ids(value: Any, *, has_device: bool) -> str:
     """Return the warning for the reference tool's former list of GPU indices, such as `[2, 3]`."""
-    devices = [f"cuda:{index}" for index in re.findall(r"[0-9]+", str(value))]
+    indices = map(int, re.findall(r"-?[0-9]+", str(value)))
+    devices = [f"cuda:{index}" for index in indices if index >= 0]
     replaced = "device_ids and device" if has_device else "it"
     hint = Hint("to choose GPUs, replace {} with {devices}", replaced, devices=devices or None)
     return to_message("device_ids is ignored", hints=[hint])
