@@ -440,7 +440,7 @@ def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
         submit = f"{Path(sys.executable).parent}/ray job submit --address {address} --no-wait -- {entrypoint} ;"
         subprocess.run(["bash", "-ce", submit], env={**os.environ, **RAY}, check=True)
     program = tmp_path / "video-features"
-    local_run = f"{sys.executable} -m video_features extract shots $INPUTS -o out --log-json"
+    local_run = f"{sys.executable} -m video_features extract quality $INPUTS -o out --log-json"
     program.write_text(f"#!/bin/sh\n[ \"$3\" = 's3://bucket/videos/*.mp4' ] && exec {local_run}\n")
     program.chmod(0o755)
     write_video(tmp_path / "a.mp4", gray_frames(3))
