@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 import threading
 import time
 import weakref
@@ -165,6 +166,19 @@ def test_failure_in_a_shared_batch_affects_only_its_video(tmp_path: Path, record
     assert outcomes[1].reason == f"{paths[1]}: RuntimeError: a height of 48"
     assert [outcome.location for outcome in outcomes] == [str(path) for path in paths]
     assert outcomes[2].features is not None and outcomes[2].features.values["colour"][0, 3] == 64
+
+
+def test_exit_in_a_model_reaches_the_caller(tmp_path: Path, recorder: Recorder) -> None:
+    recorder.before = lambda batch: sys.exit("the loss is NaN")
+    with pytest.raises(SystemExit, match="the loss is NaN"):
+        list(extract(videos(tmp_path, [2]), "colour"))
+
+
+@pytest.mark.parametrize("field", ["preprocess", "collate", "postprocess"])
+def test_exit_in_a_plugin_reaches_the_caller(field: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    colour.change_stream(monkeypatch, **{field: lambda *arguments: sys.exit("no face")})
+    with pytest.raises(SystemExit, match="no face"):
+        list(extract(videos(tmp_path, [2]), "colour"))
 
 
 def test_decoding_runs_ahead_of_the_model_by_a_bounded_amount(

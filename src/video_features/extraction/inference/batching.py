@@ -211,7 +211,13 @@ class Batch:
         return [window for window in self.windows if window is not None]
 
     def _run(self) -> None:
-        """Compute the windows, grouped by shape, and publish each window's embedding or error in `results`."""
+        try:
+            self.results.set_result(self._compute())
+        except BaseException as error:  # such as `sys.exit()` in a model: the caller must not wait forever
+            self.results.set_exception(error)
+
+    def _compute(self) -> list[TimedEmbedding | Exception | None]:
+        """Compute the windows, grouped by shape, and return each window's embedding or error."""
         results: WindowResults = {}
         by_shape: dict[tuple[int, ...], list[PendingWindow]] = {}
         for window in self._list_uncanceled():
@@ -221,7 +227,7 @@ class Batch:
                 results[window] = error
         for shape, windows in by_shape.items():
             results |= self._compute_group(shape, windows)
-        self.results.set_result([results.get(window) if window else None for window in self.windows])
+        return [results.get(window) if window else None for window in self.windows]
 
     def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
         """Return the embedding or the error of each window. The items of all windows have the same shape."""
