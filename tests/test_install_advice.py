@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from video_features import _installation
+from video_features import SettingsError, _installation, load
 from video_features.cli.demo import demo_videos
 from video_features.errors import missing_extra_message
 
@@ -96,3 +96,14 @@ def test_demo_downloads_with_uv_if_there_is_no_pip(install, tmp_path, monkeypatc
     with mock.patch.object(subprocess, "run") as run:
         demo_videos.ensure_videos(tmp_path)
     assert [call.args[0][: len(UV)] for call in run.call_args_list] == expected
+
+
+def test_long_command_stays_whole_inside_another_error(install, tmp_path, monkeypatch):
+    install()
+    monkeypatch.setattr(sys, "executable", "/folder" * 50 + "/python")
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    file = tmp_path / "model.py"
+    file.write_text("from video_features.errors import *\nraise SettingsError(missing_extra_message('it', 'view'))")
+    with pytest.raises(SettingsError, match=r"model\.py, line 2") as raised:
+        load(file)
+    assert shlex.split(str(raised.value).split("`")[1]) == [sys.executable, "-m", "pip", "install", "uvicorn>=0.30"]

@@ -122,11 +122,13 @@ def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:
 
 
 def one_line_message(error: BaseException) -> str:
-    """Return an exception's message as one redacted line, cut after 300 characters.
+    """Return an exception's message as one redacted line, or the name of its type if the message is empty.
 
-    If the message is empty, the name of the exception's type is returned.
+    Another library's message is cut after 300 characters. Ours stay whole, because they end with the next step.
     """
     text = redact_urls(" ".join(str(error).split())) or type(error).__name__
+    if isinstance(error, VideoFeaturesError):
+        return text
     return shorten(text, MAX_MESSAGE_CHARACTERS)
 
 

@@ -12,7 +12,15 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 
 from ..._utils.signals import raise_if_stopped, set_stop_condition
-from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
+from ...errors import (
+    DamagedError,
+    OutputError,
+    VideoFeaturesError,
+    WriteError,
+    error_message,
+    format_exception,
+    pluralize,
+)
 from ...messages import to_message
 from ...results import Features, Outcome
 from ...storage import FileStat
@@ -324,7 +332,9 @@ class Packer:
                 self._dataset.format.commit([file if isinstance(file, str) else file.as_posix() for file in files])
             except Exception as error:  # each library raises its own types
                 location = display_location(files[-1])
-                raise WriteError(f"{location}: cannot be added to its dataset ({format_exception(error)})") from error
+                reason = error_message(error)
+                cause = f"{location}: cannot be added to its dataset ({reason.cause})"
+                raise WriteError(cause, hints=reason.hints) from error
 
     def _iter_arrays(self, videos: Sequence[ShardVideo], schema: TableSchema | None) -> Iterator[VideoArrays]:
         for video in videos:

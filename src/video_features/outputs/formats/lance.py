@@ -21,6 +21,7 @@ from lance.file import LanceFileReader, LanceFileWriter
 from lance.fragment import DataFile, FragmentMetadata
 
 from ..._installation import suggest_install
+from ...errors import attach_hint
 from ...storage.atomic_write import atomic_replace
 from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, table_to_arrays
 from ._base import DatasetFormat, ShardReader, VideoArrays
@@ -91,8 +92,7 @@ def commit(files: Sequence[str]) -> None:
         except OSError as error:
             if any(_get_file_version(fragment) != dataset.data_storage_version for fragment in added):
                 upgrade = suggest_install("--upgrade", "pylance")
-                advice = f"if this pylance cannot mix versions of Lance's format, {upgrade}"
-                raise OSError(f"{error}; {advice}") from error
+                attach_hint(error, f"if this pylance cannot mix versions of Lance's format, {upgrade}")
             raise
     # Tag the new version, because Lance keeps the files of a tagged version even if a user compacts the dataset.
     tags = dataset.tags.list()
