@@ -90,8 +90,9 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
     assert request.run.device_names == ["cuda:2", "cuda:13"]
 
 
-def test_negative_device_id_names_no_gpu(caplog):
-    dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", "device_ids=-1"]))
+@pytest.mark.parametrize("value", ["-1", "0-3"])
+def test_advice_for_unclear_device_ids_names_no_gpu(value, caplog):
+    dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", f"device_ids={value}"]))
     assert "device_ids is ignored" in caplog.text and "cuda:" not in caplog.text
 
 

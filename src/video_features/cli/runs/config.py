@@ -292,8 +292,9 @@ def _drop_inapplicable_keys(
 
 def _explain_device_ids(value: Any, *, has_device: bool) -> str:
     """Return the warning for the reference tool's former list of GPU indices, such as `[2, 3]`."""
-    indices = map(int, re.findall(r"-?[0-9]+", str(value)))
-    devices = [f"cuda:{index}" for index in indices if index >= 0]
+    devices = []
+    if "-" not in str(value):  # neither -1 nor 0-3 is a list of GPUs
+        devices = [f"cuda:{index}" for index in re.findall(r"[0-9]+", str(value))]
     replaced = "device_ids and device" if has_device else "it"
     hint = Hint("to choose GPUs, replace {} with {devices}", replaced, devices=devices or None)
     return to_message("device_ids is ignored", hints=[hint])
