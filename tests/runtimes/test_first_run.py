@@ -14,6 +14,7 @@ import pytest
 import torch
 from torch import nn
 
+from support.platforms import is_older
 from support.waiting import wait_until
 from video_features import load, load_features
 from video_features.extraction import WithHead
@@ -142,10 +143,13 @@ def test_pytorch_stands_in_until_a_conversion_has_ended(succeeds, caplog):
 def test_second_command_uses_the_conversion_of_the_first(carphone, synthetic_checkpoint, tmp_path):
     """A user's first three commands, with the defaults that conftest.py turns off. It belongs in `make test`."""
     weights = synthetic_checkpoint("resnet", "resnet18")
+    filters = "error::ResourceWarning"
+    if is_older("torch", "2.14"):  # torch.distributed may leave a temporary folder to the garbage collector
+        filters += ",ignore:Implicitly cleaning up"
 
     def run(folder):
         arguments = ["extract", "resnet18", carphone, "--weights", weights, "--fps", "1", "-o", tmp_path / folder]
-        environment = {**os.environ, "PYTHONWARNINGS": "error::ResourceWarning"}
+        environment = {**os.environ, "PYTHONWARNINGS": filters}
         command = [sys.executable, "-m", "video_features", *arguments]
         result = subprocess.run(command, capture_output=True, text=True, check=True, env=environment)
         return result.stderr, load_features(tmp_path / folder)
