@@ -61,6 +61,7 @@ from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
 from .settings.parsing import get_setting_names
 from .settings.recipes import find_recipe
+from .settings.views import read_raw
 from .storage.write_guard import WriteGuard
 
 if TYPE_CHECKING:
@@ -642,7 +643,7 @@ def embed_text(
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
         extractor = feature
-        if getattr(extractor.settings, "pool", None) == "tokens":
+        if read_raw(extractor.settings).pool == "tokens":
             raise SettingsError(
                 f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",
                 hints=['for the tokens of a text, pass the name and the model instead, with pool="tokens"'],

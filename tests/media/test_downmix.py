@@ -16,8 +16,9 @@ import pytest
 from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import tones
 from video_features import SettingsError
+from video_features.extraction.sampling.audio_sampler import create_downmixer
 from video_features.media import AudioChunk, iter_samples, open_source
-from video_features.media.audio.downmix import Downmixer, create_downmixer
+from video_features.media.audio.downmix import Downmixer
 from video_features.media.audio.resampling import MonoResampler
 from video_features.media.source import SourceWarnings
 from video_features.models import vggish

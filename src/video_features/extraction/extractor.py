@@ -40,7 +40,7 @@ from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, is_model_field
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.shared import get_shared, is_set
+from ..settings.views import read_raw, read_shared
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
@@ -324,11 +324,11 @@ class Extractor:
     def __get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, `weights_key` applies only to the user's files.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
-        modules = get_shared(self.settings, "modules")
+        shared = read_shared(self.settings)
         return LoadOptions(
-            key=None if keeps_published else get_shared(self.settings, "weights_key"),
+            key=None if keeps_published else shared.weights_key,
             predicts=stream.labels is not None,
-            modules=modules or (),
+            modules=shared.modules or (),
         )
 
     def placement(self, device: Device) -> Placement:
@@ -382,7 +382,7 @@ class Extractor:
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
         # With `reads_once`, a generator is streamed. Otherwise, its frames are collected first, to know their number.
-        reads_once = self.vf_find_need_for_length() is None and not is_set(self.settings, "every")
+        reads_once = self.vf_find_need_for_length() is None and read_shared(self.settings).every is None
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
         )
@@ -535,7 +535,7 @@ class Extractor:
         clipped = clip_segments(segments, bounds)
         if not clipped and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
-        if getattr(self.settings, "extraction_total", None):
+        if read_raw(self.settings).extraction_total:
             # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
             read_frame_times(self._read_options)
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
@@ -546,7 +546,7 @@ class Extractor:
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""
-        if _needs_middle(self) or getattr(self.settings, "extraction_total", None):
+        if _needs_middle(self) or read_raw(self.settings).extraction_total:
             return False
         sampler = self.sampler(source)
         return type(sampler) is FrameSampler and sampler.track is follower.track
@@ -607,7 +607,7 @@ class Extractor:
     @property
     def extras(self) -> ExtraFiles:
         """The files to write in addition to the arrays."""
-        return ExtraFiles(predictions=self.predicts, preview=getattr(self.settings, "preview", False))
+        return ExtraFiles(predictions=self.predicts, preview=read_raw(self.settings).preview)
 
     def track(self, source: MediaSource) -> Track:
         """Return the track that determines the timestamps. Raises MediaError if the source has none."""
@@ -677,7 +677,7 @@ def count_test_samples(extractor: Extractor) -> int | None:
     if extractor.audio is not None:
         return extractor.audio.size
     if extractor.audio_rate is not None:
-        fps = getattr(extractor.settings, "extraction_fps", None) or USUAL_FPS
+        fps = read_raw(extractor.settings).extraction_fps or USUAL_FPS
         return round(extractor.audio_rate / fps)
     return None
 

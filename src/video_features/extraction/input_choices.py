@@ -14,7 +14,8 @@ from ..messages import Hint, Message, Setting
 from ..settings import ClipSettings, FeatureSettings, FrameSettings
 from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
-from ..settings.shared import Group, get_shared, is_set, list_settings
+from ..settings.shared import Group, is_set, list_settings
+from ..settings.views import read_shared
 from .preprocessing.image_transform import ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams
 
@@ -40,8 +41,8 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     """
     # A stream with `over` reads no pixels: it takes another stream's output, as I3D takes optical flow.
     transforms = [stream.preprocess for stream in flatten_streams(streams) if stream.over is None]
-    mean, std = get_shared(settings, "mean"), get_shared(settings, "std")
-    interpolation = get_shared(settings, "interpolation")
+    shared = read_shared(settings)
+    mean, std, interpolation = shared.mean, shared.std, shared.interpolation
     changes_normalization = bool(mean or std)
     if not changes_normalization and not interpolation:
         return streams
@@ -125,8 +126,9 @@ def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames
     for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
         if is_set(settings, name) and not has_frames:
             _refuse(name, feature, "it takes no frames")
-    for name in ("box", "interpolation"):
-        if is_set(settings, name) and ReadOptions.of(settings).shorter_side is not None:
+    shared = read_shared(settings)
+    for name, value in {"box": shared.box, "interpolation": shared.interpolation}.items():
+        if value is not None and ReadOptions.of(settings).shorter_side is not None:
             _refuse(name, feature, Message("with this {preprocessing}, FFmpeg resizes the frames while decoding"))
 
 

@@ -18,7 +18,7 @@ from ..results import Features
 from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
-from ..settings.shared import is_set
+from ..settings.views import read_raw, read_shared
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
 from .probing.probe import get_probe
 from .sampling.base import Sampler
@@ -170,7 +170,7 @@ class StreamOutputSpec(OutputSpec):
         if counts:  # a video without speech has no sentences
             check_min_length(self.name, self.streams, sampler, max(counts))
         read_size = partial(first_frames.read_size, sampler)
-        if isinstance(sampler, VisualSampler) and is_set(self.settings, "box"):
+        if isinstance(sampler, VisualSampler) and read_shared(self.settings).box is not None:
             read_size()  # fails if the box does not fit
         num_steps = self._count_steps(estimate)
         streams = [_fit_to_frames(stream, read_size) for stream in self.streams]
@@ -205,7 +205,7 @@ class StreamOutputSpec(OutputSpec):
             sampler = self.create_sampler(source)
             fps = float(sampler.fps)
             expected = count_embeddings(self.streams, sampler, sampler.expected_count())
-        tolerance = REQUESTED_FPS_TOLERANCE if getattr(self.settings, "extraction_fps", None) else HEADER_TOLERANCE
+        tolerance = REQUESTED_FPS_TOLERANCE if read_raw(self.settings).extraction_fps else HEADER_TOLERANCE
         if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
             return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"
         if abs(len(stored) - expected) > max(1, HEADER_TOLERANCE * expected):
@@ -221,7 +221,7 @@ class StreamOutputSpec(OutputSpec):
         if self.audio is not None:
             return self.audio.size / self.audio.rate + ENCODER_DELAY_SECONDS
         num_frames = max(stream.frames_per_embedding for stream in self.streams)
-        fps = getattr(self.settings, "extraction_fps", None) or source_fps
+        fps = read_raw(self.settings).extraction_fps or source_fps
         return (num_frames + 1) / fps
 
     def get_device_tolerances(self) -> dict[str, float]:

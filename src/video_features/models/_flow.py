@@ -67,8 +67,9 @@ class FlowModel(ModelFamily):
     dimension = 2
     returns_logits = True
     transform_class: ClassVar[type[ImageTransform]] = ImageTransform
+    settings: FlowSettings
 
-    def __init__(self, settings: Any, resize: tuple[int, ...] | None = None, *, predict: bool = False) -> None:
+    def __init__(self, settings: FlowSettings, resize: tuple[int, ...] | None = None, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.weights_setting = "weights" if resize is None else f"weights.{self.name}"
         side, longest = settings.resized

@@ -40,8 +40,10 @@ def build_image_transform(
     try:
         fields = unwrap_conversion(conversion)
     except ConversionError as error:
-        for name in ("crops", "resize", "crop_size"):
-            value = None if settings is None else getattr(settings, name)
+        sizes = {}
+        if settings is not None:
+            sizes = {"crops": settings.crops, "resize": settings.resize, "crop_size": settings.crop_size}
+        for name, value in sizes.items():
             if value not in (None, 1):  # `crops` defaults to 1, the other two to None
                 raise SettingsError(
                     Message("{}: the preprocessing of this model cannot be changed", Setting(name, value))

@@ -152,7 +152,7 @@ class ModelFamily(ABC):
         cls.Settings = dataclass(frozen=True, kw_only=True)(type("Settings", (base,), namespace))
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
-        self.settings = settings
+        self.settings = settings  # `Any`, so that a plug-in can read its own settings without an annotation
         self.predicts = predict
         self.model_name = get_model_name(settings) or (self.name if self.selects_model else self.list_models()[0])
         self.check_model_name(self.model_name)
@@ -248,7 +248,8 @@ class ModelFamily(ABC):
 
     def select_checkpoint(self) -> Weights:
         """Return the checkpoint in the user's `weights` setting, or else the model's published checkpoint."""
-        return select_weights(self.settings.weights, self.published_weights(self.model_name))
+        settings: FeatureSettings = self.settings
+        return select_weights(settings.weights, self.published_weights(self.model_name))
 
     def get_audio_window(self) -> AudioWindow | None:
         """Return how audio is cut into windows, or None for a model of frames."""
@@ -311,11 +312,16 @@ class ClipModel(ModelFamily):
         super().__init__(settings, predict=predict)
         # Fill in the default sizes, because the settings are saved with the outputs. A run that spells out the defaults
         # then matches the outputs of a run that omitted them.
-        sizes = {name: getattr(settings, name) or self.clip_length for name in ("stack_size", "step_size")}
-        self.settings = replace(settings, **sizes)
+        stack_size, step_size = self.__get_sizes(settings)
+        self.settings = replace(settings, stack_size=stack_size, step_size=step_size)
+
+    def __get_sizes(self, settings: ClipSettings) -> tuple[int, int]:
+        return settings.stack_size or self.clip_length, settings.step_size or self.clip_length
 
     def get_stream_fields(self) -> StreamFields:
-        window = Window(self.settings.stack_size, self.settings.step_size, self.settings.tail)
+        settings: ClipSettings = self.settings
+        stack_size, step_size = self.__get_sizes(settings)
+        window = Window(stack_size, step_size, settings.tail)
         return {**super().get_stream_fields(), "window": window, "collate": as_clip}
 
 
@@ -397,11 +403,12 @@ class VideoModel(ModelFamily):
         return super().build(settings, predict=predict)
 
     def create_extractor(self) -> Extractor:
+        settings: VideoModelSettings = self.settings
         weights = self.select_checkpoint() if isinstance(self.weights, Weights | Mapping) else None
-        if weights is None and self.settings.weights is not None:
+        if weights is None and settings.weights is not None:
             hint = "add `weights = Weights(path=…)` to its class, and load `self.checkpoint`"
             raise SettingsError(Message("{weights}: {} declares no checkpoint to replace", self.name), hints=[hint])
-        return VideoExtractor(feature=self.name, settings=self.settings, streams=[], functions=self, weights=weights)
+        return VideoExtractor(feature=self.name, settings=settings, streams=[], functions=self, weights=weights)
 
 
 def _is_built_in(model: ModelFamily) -> bool:
@@ -415,8 +422,9 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
         return formats
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
     is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)
-    selection = OutputSelection.from_settings(model.settings, redeclared=streams[0].vf_structure.redeclared)
-    if is_measured and not model.settings.weights and selection == OutputSelection(pool=model.vf_default_pool):
+    settings: FeatureSettings = model.settings
+    selection = OutputSelection.from_settings(settings, redeclared=streams[0].vf_structure.redeclared)
+    if is_measured and not settings.weights and selection == OutputSelection(pool=model.vf_default_pool):
         formats.append("fp16")
     return formats
 

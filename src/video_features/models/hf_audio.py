@@ -171,13 +171,17 @@ class WaveformStream(Stream):
         return self.window_length
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class HfAudio(TransformersModel, AudioModel):
     name = "hf_audio"
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings
+    settings: _Settings
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         """Set the embedding shape and the preprocessing from the checkpoint's config, and return the final settings."""
         name = settings.model_name
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)

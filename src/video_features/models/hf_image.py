@@ -119,14 +119,18 @@ class Settings(PatchSettings):
     normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class HfImage(TransformersModel, FrameModel):
     name = "hf_image"
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
     Settings = Settings
+    settings: _Settings
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         """Set the preprocessing, the pooling and the embedding shape from the checkpoint's config."""
         checkpoint, name = self.checkpoint, settings.model_name
         self.info = info = checkpoint.inspect(_inspect_checkpoint)

@@ -195,14 +195,18 @@ class Settings(ResizeSettings, ClipSettings):
     normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class HfVideo(TransformersModel, ClipModel):
     name = "hf_video"
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
     Settings = Settings
+    settings: _Settings
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         """Set the preprocessing and the embedding shape, and return the settings with the model's defaults."""
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
@@ -211,6 +215,7 @@ class HfVideo(TransformersModel, ClipModel):
         # For an unknown architecture, the default output is a guess, unless the user has selected the output.
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
+        assert settings.stack_size is not None and settings.step_size is not None
         selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
         if selection.modules:  # hooks read the submodules later, so build the model with its default output
             selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)

@@ -37,6 +37,7 @@ from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import Group, get_shared, list_settings
+from ..settings.views import read_raw
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
@@ -50,12 +51,6 @@ from .lookup import suggesting_feature
 log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
-
-# When `shots` or `speech` is added automatically, it copies these settings from the feature that needs its segments.
-INHERITED_SETTINGS = {
-    SHOTS: ("fast", "runtime", "video_stream", "decoder"),
-    SPEECH: ("fast", "runtime", "audio_stream"),
-}
 
 
 class LoadArguments(NamedTuple):
@@ -163,7 +158,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     table = _get_segments_setting(settings)
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
         changes["segments"] = str(_resolve_existing(Path(table)))
-    model = getattr(settings, "model_name", None)
+    model = read_raw(settings).model_name
     # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
     if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
         changes["model_name"] = str(absolute_path(Path(model).expanduser()))
@@ -397,7 +392,8 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     `consumer`, the feature that needs the segments.
     """
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
-    inherited = {name: getattr(consumer, name) for name in INHERITED_SETTINGS[feature] if hasattr(consumer, name)}
+    raw = read_raw(consumer)
+    inherited = raw.inherited_by_shots if feature == SHOTS else raw.inherited_by_speech
     provenance = _find_saved_provenance(feature, root)
     saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
     if feature == SHOTS and saved_settings:

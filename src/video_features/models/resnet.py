@@ -49,6 +49,8 @@ class ResNet(FrameModel):
         is_small = True
         model_name: str = setting("resnet50", f"Model: {', '.join(NAMES)}.", metavar="NAME")
 
+    settings: Settings
+
     @classmethod
     def list_models(cls) -> list[str]:
         return NAMES

@@ -107,6 +107,8 @@ class S3D(ClipModel):
             if self.crop_size is not None and self.crop_size < MIN_CROP:
                 raise SettingsError(Message("s3d needs a {crop_size} of at least {}, got {}", MIN_CROP, self.crop_size))
 
+    settings: Settings
+
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()
 

@@ -85,6 +85,8 @@ class TorchvisionVideo(ClipModel):
             metavar="NAME",
         )
 
+    settings: Settings
+
     @staticmethod
     @disk_cached("torchvision")
     def list_models() -> list[str]:
@@ -120,7 +122,7 @@ class TorchvisionVideo(ClipModel):
 
     @property
     def dimension(self) -> tuple[int, ...]:  # type: ignore[override]
-        return tuple(_infer_output_shape(self.model_name, self.settings.stack_size))
+        return tuple(_infer_output_shape(self.model_name, self.settings.stack_size or self.clip_length))
 
     def get_transform(self) -> Callable[[Any], Any]:
         # torchvision rounds resized pixels to integers. Our floating-point arithmetic differs slightly, so at most 3 in

@@ -18,7 +18,7 @@ from ..settings import FeatureSettings
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.shared import get_shared
+from ..settings.views import read_raw, read_shared
 from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
@@ -118,8 +118,10 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) ->
             continue
         if not _has_default_stride(request, name) or not _has_stride_gaps(extractor):
             continue
-        size = get_shared(extractor.settings, "stack_size")
-        step = get_shared(extractor.settings, "step_size")
+        shared = read_shared(extractor.settings)
+        size = shared.stack_size
+        step = shared.step_size
+        assert size is not None and step is not None  # or there would be no gaps
         key = f"{name}.step_size" if len(request.features) > 1 else "step_size"
         hints = [Hint("give {} to leave no gaps", Setting(key, size))]
         # The reference tool limits the stride of I3D only. For its other models, it leaves the same gaps.
@@ -138,18 +140,19 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) ->
 
 def _has_default_stride(request: Request, name: str) -> bool:
     is_given = not request.given_settings.isdisjoint(["step_size", f"{name}.step_size"])
-    return not is_given or get_shared(request.features[name], "step_size") is None  # `null` selects the default
+    return not is_given or read_shared(request.features[name]).step_size is None  # `null` selects the default
 
 
 def _has_stride_gaps(extractor: Extractor) -> bool:
     settings = extractor.settings
-    size = get_shared(settings, "stack_size")
-    step = get_shared(settings, "step_size")
+    shared = read_shared(settings)
+    size = shared.stack_size
+    step = shared.step_size
     if size is None or step is None or step <= size:
         return False
-    if get_shared(settings, "first_clip") or "step_size" in list_unused_settings(settings):
+    if shared.first_clip or "step_size" in list_unused_settings(settings):
         return False
-    total = get_shared(settings, "extraction_total")
+    total = shared.extraction_total
     is_single_clip = total is not None and all(total <= stream.frames_per_embedding for stream in extractor.streams)
     return not is_single_clip
 
@@ -162,7 +165,7 @@ def warn_about_unused_prompts(request: Request) -> None:
 
 def _has_prompts(settings: FeatureSettings) -> bool:
     """Return whether our `pred_texts` is set. A plug-in's own setting with this name does not count."""
-    if not getattr(settings, "pred_texts", None):
+    if not read_raw(settings).pred_texts:
         return False
     built_in = (cls for cls in type(settings).__mro__ if cls.__module__.startswith(f"{PACKAGE}."))
     return any(is_dataclass(cls) and "pred_texts" in get_setting_names(cls) for cls in built_in)

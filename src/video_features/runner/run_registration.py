@@ -15,6 +15,7 @@ from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
+from ..settings.views import read_raw
 from ..storage.atomic_write import short_hash
 from .preparing.prepared_run import PreparedRun
 from .request import Request
@@ -76,7 +77,7 @@ def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, Fe
     """Return an extractor's key and settings for a saved config file, with all paths made absolute."""
     key = request.get_stored_key(extractor.name)
     settings = extractor.settings
-    model = getattr(request.features[extractor.name], "model_name", None)
+    model = read_raw(request.features[extractor.name]).model_name
     # For a model in a local folder, the extractor's settings have only the folder's name. Restore the full path.
     if model and Path(model).expanduser().is_dir():
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]

@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass
-from functools import partial
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
-from .shared import Group, get_group, get_shared, is_shared
+from .shared import Group, get_group, is_shared
+from .views import read_shared
 from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
@@ -33,17 +33,17 @@ class SamplingChoices:
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
-        get = partial(get_shared, settings)
-        every, window = get("every"), get("window")
+        shared = read_shared(settings)
+        every, window = shared.every, shared.window
         return cls(
-            fps=None if get("frame_step") or get("keyframes") else get("extraction_fps"),
-            total=get("extraction_total"),
-            frame_step=get("frame_step"),
-            sampling=get("sampling"),
+            fps=None if shared.frame_step or shared.keyframes else shared.extraction_fps,
+            total=shared.extraction_total,
+            frame_step=shared.frame_step,
+            sampling=shared.sampling,
             every=None if every is None else parse_length("every", every),
-            steps=get("steps"),
+            steps=shared.steps,
             window=None if window is None else parse_length("window", window),
-            anchor=get("anchor"),
+            anchor=shared.anchor,
         )
 
     @property

@@ -2,8 +2,8 @@
 
 A shared setting is a field of a base class decorated with `@shared_settings`. A plug-in may predate a shared setting,
 such as `window`, and use that name for something else. If a family or one of its mixins declares such a name, the value
-belongs to the family, and this package uses the shared setting's default. Always read shared settings with
-`get_shared`, which applies this rule.
+belongs to the family, and this package uses the shared setting's default. `get_shared` applies this rule.
+Outside this folder, read shared settings with `read_shared` (`views.py`), whose result is typed.
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ from ...models import registry
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...settings.parsing import parse_settings
 from ...settings.recipes.recipe import find_recipe
+from ...settings.views import read_raw
 
 
 @dataclass(frozen=True)
@@ -90,7 +91,7 @@ def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -
     if family is i3d.I3D:
         model = i3d.CHECKPOINTS[settings.checkpoint]
     else:
-        model = getattr(settings, "model_name", provenance.feature)
+        model = read_raw(settings).model_name or provenance.feature
     published = family.published_weights(model)
     if published.sha256:
         return any(weights.sha256.startswith(published.sha256) for weights in recorded)

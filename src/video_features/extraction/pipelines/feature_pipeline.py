@@ -30,6 +30,7 @@ from ...results import Features, LazyArrays, Prediction
 from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
 from ...settings.feature_settings import get_segmentation_settings
+from ...settings.views import read_raw
 from ..sampling.audiovisual_sampler import share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
@@ -107,7 +108,7 @@ class FeaturePipeline(Pipeline):
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
-        on_frame = staging.show if getattr(settings, "preview", False) else None
+        on_frame = staging.show if read_raw(settings).preview else None
         self._processor = (
             SegmentProcessor(streams, sampler, inference, on_frame)
             if segmentation is None

@@ -19,7 +19,7 @@ from ...messages import Setting
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES
 from ...settings import FeatureSettings
-from ...settings.shared import get_shared, is_set
+from ...settings.views import read_raw, read_shared
 from .feature_pipeline import FeaturePipeline, iter_feeding
 
 READ_AHEAD_SAMPLES = 8
@@ -32,17 +32,22 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
 
     `needs_middle` means that pooling needs to know the midpoint of each segment.
     """
-    names = [name for name in ("extraction_total", "steps", "keyframes") if is_set(settings, name)]
-    segments = get_shared(settings, "segments")
-    if segments in SEGMENTING_FEATURES:
-        names.append("segments")
+    shared = read_shared(settings)
+    if shared.extraction_total is not None:
+        return Setting("extraction_total", shared.extraction_total)
+    if shared.steps is not None:
+        return Setting("steps", shared.steps)
+    if shared.keyframes:
+        return Setting("keyframes", shared.keyframes)
+    if shared.segments in SEGMENTING_FEATURES:
+        return Setting("segments", shared.segments)
     # Pooling the whole video needs the video's length. Finding a segment's middle needs the length too, because the
     # video may end inside the segment.
-    if is_set(settings, "per") and (segments is None or needs_middle):
-        names.append("per")
-    if getattr(settings, "channels", None) == "loudest":
-        names.append("channels")
-    return Setting(names[0], getattr(settings, names[0])) if names else None
+    if shared.per is not None and (shared.segments is None or needs_middle):
+        return Setting("per", shared.per)
+    if read_raw(settings).channels == "loudest":
+        return Setting("channels", "loudest")
+    return None
 
 
 def iter_pieces(

@@ -9,13 +9,14 @@ from fractions import Fraction
 import numpy as np
 
 from ...media import AudioChunk, AudioTrack
-from ...media.audio.downmix import MonoSamples, create_downmixer
+from ...media.audio.downmix import Downmixer, MonoSamples
 from ...media.audio.resampling import MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
 from ...messages import Hint
 from ...settings import FeatureSettings
+from ...settings.views import read_raw
 from .base import AudioExcerpt, Sampler, read_samples
 
 
@@ -46,7 +47,7 @@ class AudioSampler(Sampler):
         self._resampled = 0  # samples since the start of the track
         self._window_index = 0
         self._buffer = np.empty(0, np.float32)  # the samples that the next window and later windows need
-        self.resampler = MonoResampler(window.rate, create_downmixer(track, settings))
+        self.resampler = MonoResampler(window.rate, create_downmixer(track, settings or FeatureSettings()))
 
     def skip(self, start_seconds: Fraction, count: int) -> None:
         """Before the first `push`, pass over `count` resampled samples of a track that begins at `start_seconds`."""
@@ -144,3 +145,8 @@ def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: i
         padding = window.padding(index, count)
     end = min(seconds + window.seconds, origin + Fraction(count, window.rate))  # the last window ends with the audio
     return AudioExcerpt(seconds, end, samples, padding)
+
+
+def create_downmixer(track: AudioTrack, settings: FeatureSettings) -> Downmixer:
+    raw = read_raw(settings)
+    return Downmixer(track, raw.channels, in_16_bits=raw.in_16_bits)

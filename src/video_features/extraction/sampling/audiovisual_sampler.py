@@ -10,11 +10,11 @@ import numpy as np
 
 from ...errors import MediaError
 from ...media import AudioChunk, AudioTrack, Frame, Track
-from ...media.audio.downmix import MonoSamples, create_downmixer
+from ...media.audio.downmix import MonoSamples
 from ...media.audio.resampling import MonoFormat, MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...settings import VisualSettings
-from .audio_sampler import AudioSampler
+from .audio_sampler import AudioSampler, create_downmixer
 from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
 from .visual_sampler import FrameSource, VisualSampler

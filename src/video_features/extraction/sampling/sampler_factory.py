@@ -15,7 +15,7 @@ from ...messages import Hint
 from ...settings import FeatureSettings, VisualSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.shared import get_shared
+from ...settings.views import read_shared
 from ..input_choices import takes_clips
 from ..stream import Stream
 from .adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
@@ -77,11 +77,12 @@ class SamplerFactory:
     def _create_frame_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         """Return the sampler that selects frames as the settings request: keyframes, a stride, a total or a rate."""
         choices = self._choices
-        max_frames = self._frames_per_embedding if get_shared(settings, "first_clip") else sys.maxsize
+        shared = read_shared(settings)
+        max_frames = self._frames_per_embedding if shared.first_clip else sys.maxsize
         if self.audio_rate is not None:  # the model takes audio along with the frames
             audio = self.source.sound_track(self.options)
             return AudioVisualSampler(settings, frames, audio, sample_rate=self.audio_rate, limit=max_frames)
-        if get_shared(settings, "keyframes"):
+        if shared.keyframes:
             return KeyframeSampler(settings, frames)
         if choices.frame_step is not None:
             return StrideSampler(settings, frames, limit=max_frames)
@@ -104,7 +105,7 @@ class SamplerFactory:
 
     def _get_clip(self, frames: FrameSource) -> ClipLayout:
         choices = self._choices
-        needs_next_frame = get_shared(self.settings, "stack_size") == self._frames_per_embedding - 1  # for flow
+        needs_next_frame = read_shared(self.settings).stack_size == self._frames_per_embedding - 1  # for flow
         extra = 1 if needs_next_frame else 0
         fps = get_requested_fps(choices, frames.track)
         return ClipLayout(length=self._frames_per_embedding - extra, extra_frames=extra, fps=fps, choices=choices)

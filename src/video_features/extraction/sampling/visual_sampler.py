@@ -18,7 +18,7 @@ from ...media.timeline.timestamps import FrameTimes, GapFinder, TimestampFaults
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.shared import get_shared
+from ...settings.views import read_shared
 from ...settings.visual_settings import has_clip_total
 from ..preprocessing.image_transform import pad_to_square
 from .base import Sampler
@@ -73,12 +73,13 @@ class VisualSampler(Sampler):
         self._has_own_grid = frames.has_own_grid
         self._last: Frame | None = None  # the latest frame that is on screen during the segment
         self._limit = limit
-        self._box = get_shared(settings, "box")
-        self._pads_to_square = get_shared(settings, "pad_to_square")
+        shared = read_shared(settings)
+        self._box = shared.box
+        self._pads_to_square = shared.pad_to_square
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
-        min_change = get_shared(settings, "min_change")
+        min_change = shared.min_change
         self.change_filter = None if min_change is None else ChangeFilter(min_change)
         self.has_uneven_steps = min_change is not None
 

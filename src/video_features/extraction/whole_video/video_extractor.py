@@ -28,8 +28,8 @@ from ...runtimes.devices import CPU, Device
 from ...runtimes.memory_budget import get_memory_budget
 from ...runtimes.thread_pools import limit_torch_threads
 from ...runtimes.timing import timed
-from ...settings.shared import get_shared
 from ...settings.video_model_settings import VideoModelSettings
+from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
 from ..extractor import Extractor, run_or_raise
@@ -157,14 +157,15 @@ class VideoExtractor(Extractor):
     def create_reader(
         self, source: MediaSource, segment: Segment, columns: RowColumns, on_sample: Callable[[Track, Any], object]
     ) -> VideoReader:
+        shared = read_shared(self.settings)
         return VideoReader(
             source,
             self._read_options,
             segment=segment,
             columns=columns,
             max_bytes=self._max_bytes,
-            channels=get_shared(self.settings, "channels"),
-            box=get_shared(self.settings, "box"),
+            channels=shared.channels,
+            box=shared.box,
             on_sample=on_sample,
             on_file_property=columns.note_file_property,
         )

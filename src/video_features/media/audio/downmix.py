@@ -81,11 +81,6 @@ class Downmixer:
         return int(np.argmax(chunk.waveform.var(axis=0) if powers is None else powers))
 
 
-def create_downmixer(track: AudioTrack, settings: object) -> Downmixer:
-    in_16_bits = getattr(settings, "in_16_bits", True)  # a plug-in's settings need not be `AudioSettings`
-    return Downmixer(track, getattr(settings, "channels", "mean"), in_16_bits=in_16_bits)
-
-
 class _PhaseCancellationDetector:
     """Warns once if the channels cancel each other out in the mono mix for at least half a second."""
 

@@ -19,6 +19,8 @@ from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
+from ...settings import FeatureSettings
+from ...settings.views import read_raw
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -64,6 +66,7 @@ class TransformersModel(ModelFamily):
     accepts_unlisted_models = True
     returns_logits = True
     has_text_encoder = False
+    settings: FeatureSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         self.checkpoint = open_checkpoint(self.name, settings, self.published_weights(settings.model_name))
@@ -98,13 +101,14 @@ class TransformersModel(ModelFamily):
         fields = super().get_stream_fields()
         fields["configuration"] = self.checkpoint.digest
         fields["postprocess"] = identity
-        if getattr(self.settings, "normalize", False):
+        raw = read_raw(self.settings)
+        if raw.normalize:
             fields["postprocess"] = normalize_embeddings
             fields["is_normalized"] = True
         if self.has_text_encoder:
             fields["load_text_encoder"] = self.load_text_encoder
-        if self.predicts and hasattr(self.settings, "pred_texts"):
-            texts = self.settings.pred_texts
+        if self.predicts and raw.accepts_pred_texts:
+            texts = raw.pred_texts
             self._check_classes(texts)
             if texts:
                 head = functools.partial(build_zero_shot_head, self.load_text_encoder)
@@ -117,7 +121,7 @@ class TransformersModel(ModelFamily):
         from . import modeling_transformers as modeling
 
         model = modeling.load(path, self.checkpoint.folder)
-        zero_shot = self.predicts and bool(self.settings.pred_texts)
+        zero_shot = self.predicts and bool(read_raw(self.settings).pred_texts)
         return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
 
     def load_text_encoder(self, path: Path) -> TextEncoder:

@@ -132,6 +132,9 @@ class Settings(PatchSettings):
         return self.model_name.startswith("ViT-B")
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class Clip(FrameModel):
     name = "clip"
     card = CARD
@@ -139,9 +142,10 @@ class Clip(FrameModel):
     returns_logits = True
     structure = PATCH_STRUCTURE
     Settings = Settings
+    settings: _Settings
     info: ClipInfo
 
-    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.model_name = name = settings.model_name
         self.is_custom = settings.weights is not None  # the user's own checkpoint, under any model name

@@ -19,7 +19,7 @@ from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FeatureSettings
 from ...settings.feature_settings import processing_setting
 from ...settings.parsing import get_setting_names
-from ...settings.shared import Group, get_shared, shared_settings
+from ...settings.shared import Group, shared_settings
 from ...settings.visual_settings import FirstClipSettings
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
 
@@ -80,7 +80,7 @@ def apply_added_settings(extractor: Extractor) -> Extractor:
     settings = extractor.settings
     if isinstance(settings, _AudioTail) and settings.tail == "pad" and extractor.audio is not None:
         extractor = extractor.changed(audio=replace(extractor.audio, tail="pad"))
-    if get_shared(settings, "normalize"):
+    if isinstance(settings, _Normalize) and settings.normalize:
         extractor = extractor.changed(streams=[_with_unit_length(stream) for stream in extractor.streams])
     return extractor
 

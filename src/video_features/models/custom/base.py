@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import pickle
-import site
-import sysconfig
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields, replace
-from functools import cache, cached_property, partial
-from pathlib import Path
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from ...errors import SettingsError, format_exception
@@ -19,8 +16,6 @@ from .run_state import Container
 if TYPE_CHECKING:
     from ...outputs.model_signature import ModelSignature
     from ..base import ModelFamily
-
-PACKAGE_FOLDER = Path(__file__).parents[2]
 
 FamilyLoader = Callable[[], "type[ModelFamily]"]
 
@@ -124,16 +119,3 @@ class PackedSettings:
     @property
     def batch_size(self) -> int | None:
         return self.values.get("batch_size")
-
-
-def is_library_path(path: str | Path) -> bool:
-    """Return whether a path belongs to Python, an installed package or this package, and not to the user's code."""
-    resolved = Path(path).resolve()
-    return "site-packages" in resolved.parts or any(map(resolved.is_relative_to, _list_library_folders()))
-
-
-@cache
-def _list_library_folders() -> list[Path]:
-    # On Windows, `getsitepackages` also returns the environment's root, which may hold the user's code.
-    installed = [folder for folder in site.getsitepackages() if folder.endswith("-packages")]
-    return [Path(folder).resolve() for folder in (sysconfig.get_path("stdlib"), *installed, str(PACKAGE_FOLDER))]

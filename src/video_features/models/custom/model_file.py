@@ -22,7 +22,8 @@ from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, format_exception
 from ...messages import shell_quote, to_message
 from ...storage.atomic_write import short_hash
-from .base import CustomFeature, ModelIdentity, is_library_path
+from .base import CustomFeature, ModelIdentity
+from .library_paths import is_library_path
 from .stale_imports import runs_older_code
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from typing import Any
 from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
-from .base import is_library_path
+from .library_paths import is_library_path
 from .object_digest import iter_instructions
 
 Copies = dict[int, Any]  # {id of an original object: its copy}, like the memo of `deepcopy`

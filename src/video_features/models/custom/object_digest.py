@@ -26,8 +26,9 @@ import numpy as np
 from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
 from ...extraction.stream import ModelSlot
-from .base import CustomFeature, ModelIdentity, is_library_path
+from .base import CustomFeature, ModelIdentity
 from .equivalents import Substitute, list_legacy_substitutes, to_meaning
+from .library_paths import is_library_path
 from .model_file import hash_module_files
 from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
 from .run_state import Container, noting_writes, read_original_entries

@@ -12,7 +12,7 @@ from pathlib import PurePath
 from typing import Any
 
 from ...weights import Weights
-from .base import is_library_path
+from .library_paths import is_library_path
 
 PathRule = Callable[[str | PurePath], str | PurePath]
 

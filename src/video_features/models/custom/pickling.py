@@ -12,7 +12,7 @@ from typing import Any
 import cloudpickle
 
 from ...settings import FeatureSettings
-from .base import is_library_path
+from .library_paths import is_library_path
 
 
 def pickle_model(model: object) -> bytes:

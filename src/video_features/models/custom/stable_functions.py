@@ -10,7 +10,7 @@ import inspect
 from pathlib import Path
 from types import FunctionType
 
-from .base import PACKAGE_FOLDER
+from .library_paths import PACKAGE_FOLDER
 
 # These functions already had decorators in 0.4.0, so users' saved digests include those decorators. Their hashes are
 # frozen here. Never change this table.

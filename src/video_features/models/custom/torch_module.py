@@ -22,7 +22,7 @@ from ...extraction.probing.device_check import TOLERANCE, make_test_frame, measu
 from ...media import RGB
 from ...messages import Hint, Message, to_message
 from ...runtimes.base import Array, building_models
-from ...settings import AudioSettings, Bounds, setting
+from ...settings import AudioSettings, Bounds, FeatureSettings, setting
 from ...weights import Weights
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
 from .base import CustomFeature
@@ -87,6 +87,7 @@ def _is_half(value: object) -> bool:
 
 class _ModuleFamily(ModelFamily):
     snapshot: ClassVar[_Snapshot]
+    settings: FeatureSettings
 
     def select_checkpoint(self) -> Weights:
         if self.settings.weights is not None or self.settings.weights_key is not None:
@@ -122,7 +123,7 @@ class _AudioModuleSettings(AudioSettings):
 class _AudioModule(AudioModel, _ModuleFamily):
     Settings = _AudioModuleSettings
 
-    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+    def __init__(self, settings: _AudioModuleSettings, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.sample_rate = settings.sample_rate
         self.transform = partial(self.transform, self.sample_rate)

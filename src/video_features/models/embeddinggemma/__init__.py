@@ -133,16 +133,20 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
                 )
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class EmbeddingGemma2(TransformersModel):
     name = "embeddinggemma"
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings
+    settings: _Settings
     has_text_encoder = True
     is_normalized = True
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         info = self.checkpoint.inspect(_inspect_checkpoint, settings.modality)
         settings = _with_defaults(settings, info)
         size, step = settings.stack_size, settings.step_size

@@ -208,6 +208,9 @@ class Settings(SizeSettings, FirstClipSettings):
         return self.streams == "rgb"
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class I3D(ClipModel):
     name = "i3d"
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
@@ -216,8 +219,9 @@ class I3D(ClipModel):
     selects_model = False
     returns_logits = True
     Settings = Settings
+    settings: _Settings
 
-    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.model_name = CHECKPOINTS[settings.checkpoint]
         self.files = settings.weights or {}

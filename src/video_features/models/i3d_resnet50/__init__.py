@@ -76,6 +76,8 @@ class I3DResNet50(ClipModel):
                     Message("i3d_resnet50 needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size)
                 )
 
+    settings: Settings
+
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()
 

@@ -89,19 +89,23 @@ class Settings(ClipSettings, AudioSettings):
     normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class PeAudioVideo(TransformersModel):
     name = "pe_av"
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings
+    settings: _Settings
     has_text_encoder = True
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
         return locate_weights(model_name, PUBLISHED)
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         """Set the clip window and the preprocessing for the modality, and return the settings with their defaults."""
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if settings.extraction_total is not None and settings.modality != "video":
@@ -136,7 +140,7 @@ class PeAudioVideo(TransformersModel):
         if settings.modality != "audio":
             return None
         samples = int(self.samples_per_frame)
-        step = settings.step_size / as_fraction(settings.extraction_fps)
+        step = self.window.step / as_fraction(settings.extraction_fps or FPS)
         return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail)
 
     def get_audio_rate(self) -> int | None:

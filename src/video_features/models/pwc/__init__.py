@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 import numpy as np
 import numpy.typing as npt
@@ -65,17 +65,21 @@ class Settings(FlowSettings):
     pass
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class PwcNet(FlowModel):
     name = "pwc"
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
     Settings = Settings
+    settings: _Settings
     align_corners = True  # see `modeling_pwc.warp`
 
     def __init__(
         self,
-        settings: Any,
+        settings: _Settings,
         resize: tuple[int, ...] | None = None,
         *,
         predict: bool = False,

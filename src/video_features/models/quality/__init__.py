@@ -116,6 +116,7 @@ class Quality(ModelFamily):
     dimension = len(MEASURE_UNITS)
     weights = Weights()
     accepts_unlisted_models = True
+    settings: Settings
     Settings = Settings
 
     @classmethod

@@ -92,6 +92,8 @@ class R2Plus1D(ClipModel):
             metavar="N",
         )
 
+    settings: Settings
+
     @property
     def clip_length(self) -> int:  # type: ignore[override]
         return int(self.model_name.split("_")[2])  # r2plus1d_LAYERS_FRAMES_…

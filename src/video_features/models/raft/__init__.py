@@ -122,6 +122,7 @@ class Raft(FlowModel):
         for name, url in URLS.items()
     }
     transform_class = RaftTransform
+    settings: Settings
     Settings = Settings
 
     def get_stream_fields(self) -> StreamFields:

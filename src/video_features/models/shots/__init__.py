@@ -153,6 +153,7 @@ class Shots(ModelFamily):
     stream_class = ShotStream
     tolerates_bf16 = True
     fast_settings: ClassVar = {"window_frames": FAST_WINDOW, "shrink_yuv": True}
+    settings: Settings
     Settings = Settings
 
     @classmethod

@@ -165,6 +165,8 @@ class SlowFastFamily(ClipModel):
             """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
             return HERO_SIDE if self.preprocessing == HERO else None
 
+    settings: Settings
+
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)
         self.architecture = settings.model_name.partition(".")[0]  # without the suffix ".pyslowfast"
@@ -184,7 +186,7 @@ class SlowFastFamily(ClipModel):
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
         self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
         super().__init__(settings, predict=predict)  # needs `clip_length`, the default of `stack_size`
-        if self.settings.stack_size > self.clip_length:
+        if settings.stack_size is not None and settings.stack_size > self.clip_length:
             raise SettingsError(
                 Message(
                     "{} takes at most {} frames, got {stack_size}",

@@ -127,15 +127,19 @@ class SpeechStreamFields(StreamFields):
     transcriber: Transcriber
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class Speech(TransformersModel, AudioModel):
     name = "speech"
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings
+    settings: _Settings
     dimension = 1
     stream_class = SpeechStream
 
-    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         self.vad_weights = _locate_vad_weights()  # a missing extra is reported before any download
         super().__init__(settings, predict=predict)
 
@@ -147,7 +151,7 @@ class Speech(TransformersModel, AudioModel):
         weights = super().published_weights(model_name)
         return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
 
-    def configure(self, settings: Any) -> Any:
+    def configure(self, settings: _Settings) -> _Settings:
         """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
         self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.published_weights(settings.model_name))
         name = checkpoint.display_name

@@ -49,6 +49,8 @@ class SSCD(FrameModel):
     class Settings(FrameSettings):
         is_small = True
 
+    settings: Settings
+
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_sscd import load
 

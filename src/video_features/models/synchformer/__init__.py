@@ -93,6 +93,8 @@ class Synchformer(ClipModel):
                     hints=[Hint("use {step_size} to change the distance between clips")],
                 )
 
+    settings: Settings
+
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_synchformer import load
 

@@ -79,6 +79,9 @@ class Settings(PatchSettings):
         return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None
 
 
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
 class Timm(FrameModel):
     name = "timm"
     card = CARD
@@ -86,8 +89,9 @@ class Timm(FrameModel):
     returns_logits = True
     structure = PATCH_STRUCTURE
     Settings = Settings
+    settings: _Settings
 
-    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         name = settings.model_name
         if self.published_weights(name).path and settings.weights is None:

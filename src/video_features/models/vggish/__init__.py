@@ -108,6 +108,7 @@ class VGGish(AudioModel):
         for name, url in URLS.items()
     }
     selects_model = False
+    settings: Settings
     Settings = Settings
 
     def select_checkpoint(self, part: str = "vggish") -> Weights:

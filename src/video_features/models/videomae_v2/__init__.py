@@ -107,6 +107,7 @@ class VideoMaeV2(ClipModel):
         )
         for name, variant in VARIANTS.items()
     }
+    settings: Settings
     Settings = Settings
 
     @property

@@ -13,6 +13,7 @@ from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
 from ...outputs.provenance import DECODER_VERSION
 from ...results import Features
+from ...settings.views import read_raw
 from ...storage.paths.locations import is_remote
 from .time_ranges import find_changed_range, has_legacy_ranges
 from .video_probe import VideoProbe
@@ -74,7 +75,7 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
         # A gap in the timestamps yields no embeddings, so the count is predictable only without gaps. Image sequences
         # have no `gaps` attribute, and need no check because their decoding has not changed.
         gaps = getattr(track, "gaps", None)
-        is_length_known = bool(getattr(extractor.settings, "extraction_fps", None) and gaps and not gaps.may_exist)
+        is_length_known = bool(read_raw(extractor.settings).extraction_fps and gaps and not gaps.may_exist)
     if not is_length_known:
         return None
     stored = min(shape[0] for shape in metadata["shapes"].values())

@@ -27,7 +27,7 @@ from ...results import Features
 from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.shared import get_shared
+from ...settings.views import read_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
@@ -127,7 +127,7 @@ def pools_predictions(extractor: Extractor) -> bool:
 
 
 def compares_pixels(extractor: Extractor) -> bool:
-    min_change = get_shared(extractor.settings, "min_change")
+    min_change = read_shared(extractor.settings).min_change
     return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
 
 
