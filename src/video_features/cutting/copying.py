@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from av.packet import Packet
 
@@ -17,7 +17,7 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.containers.container import iter_packets
+from ..media.containers.container import get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
 from ..media.parsers.h264 import NalParser
@@ -25,6 +25,9 @@ from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
 from ..media.video.video_track import VideoFileTrack
 from .clip import ClipTask, CutResult, WrittenClip
 from .clip_encoder import empty_range_error
+
+if TYPE_CHECKING:
+    from av.stream import Stream
 
 log = logging.getLogger(__name__)
 
@@ -86,7 +89,7 @@ class CopyingPass:
             for clip in self._active:
                 _discard(clip)
 
-    def _read_packets(self) -> Iterator[Packet[Any]]:
+    def _read_packets(self) -> Iterator[Packet[Stream]]:
         """Yield the packets until all clips have ended, seeking over long gaps between clips."""
         video = self._video
         handle = video.container.handle
@@ -98,7 +101,8 @@ class CopyingPass:
                 target_seconds = self._waiting[0].span.start_seconds - MARGIN_SECONDS
                 current_seconds = max(last_seek, self._video_until)
                 if target_seconds - current_seconds > MIN_SEEK_SECONDS:
-                    ticks = int(target_seconds / video.stream.time_base) + video.container.start_ticks(video.stream)
+                    start_ticks = video.container.start_ticks(video.stream)
+                    ticks = start_ticks + int(target_seconds / get_time_base(video.stream))
                     handle.seek(ticks, stream=video.stream)
                     packets = iter_packets(handle, *streams)
                     last_seek = target_seconds
@@ -108,7 +112,7 @@ class CopyingPass:
             if packet.size and packet.pts is not None:
                 yield packet
 
-    def _note_time(self, packet: Packet[Any]) -> None:
+    def _note_time(self, packet: Packet[Stream]) -> None:
         """Record how far the packet's stream has been read, and activate clips that start within `MARGIN_SECONDS`."""
         seconds = self._video.container.to_seconds(packet.stream, packet.pts or 0)
         if packet.stream.type == "video":
@@ -118,7 +122,7 @@ class CopyingPass:
         while self._waiting and self._waiting[0].span.start_seconds - MARGIN_SECONDS <= max(seconds, Fraction(0)):
             self._active.append(self._waiting.popleft())
 
-    def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
+    def _advance(self, copy: _Copy, packet: Packet[Stream] | None) -> Iterator[CutResult]:
         """Write a packet to a clip, and yield the result if the clip is finished or fails.
 
         A `packet` of None means that the source has ended.
@@ -141,7 +145,7 @@ class CopyingPass:
         self._active.remove(copy)
         yield result
 
-    def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Any]) -> None:
+    def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Stream]) -> None:
         if packet.stream.type != "video":
             remuxer.add_audio(packet)
             return
@@ -150,7 +154,7 @@ class CopyingPass:
             self._check_keyframe(packet)
         remuxer.add_video(packet)
 
-    def _check_keyframe(self, packet: Packet[Any]) -> None:
+    def _check_keyframe(self, packet: Packet[Stream]) -> None:
         """Raise MediaError if a file cannot start with this packet."""
         parser = NalParser.from_stream(self._video.stream)
         if parser is not None and not parser.is_hevc and not parser.find_first(bytes(packet), H264_IDR_SLICE):

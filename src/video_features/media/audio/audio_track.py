@@ -13,7 +13,7 @@ import numpy.typing as npt
 from av.audio.frame import AudioFrame
 
 from ...errors import MediaError
-from ..containers.container import Container, iter_packets
+from ..containers.container import Container, get_same_stream, get_time_base, iter_packets
 from ..containers.file_track import FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
@@ -21,7 +21,9 @@ from ..timeline.timestamps import AudioAligner
 from .format_converter import AudioFormatConverter
 
 if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
     from av.packet import Packet
+    from av.stream import Stream
 
 # These formats store neither timestamps nor a duration. FFmpeg generates timestamps at the first sample rate, and
 # estimates the duration from the file size and the first bit rate, or reads it from an MP3's header.
@@ -43,7 +45,7 @@ AMR_FRAMES_PER_SECOND = 50
 MAX_OVERSHOOT = 0.005  # lossy decoders normally exceed full scale in up to this fraction of the samples
 
 
-class AudioFileTrack(FileTrack[AudioChunk]):
+class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
     """An audio stream of a file. Implements `AudioTrack`.
 
     Timestamp gaps are filled with silence, and in overlaps the later samples are dropped. Both cause a warning.
@@ -52,7 +54,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
     kind = "audio"
     sample_noun = "sample"
 
-    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
         self.rate: int = stream.codec_context.sample_rate  # Hz
         self.channels: int = stream.codec_context.channels
@@ -98,7 +100,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
     @property
     def _declared_bytes(self) -> float:
         """The size implied by the declared duration and bit rate."""
-        return float((self.stream.duration or 0) * self.stream.time_base) * self._bit_rate / 8
+        return float((self.stream.duration or 0) * get_time_base(self.stream)) * self._bit_rate / 8
 
     def declared_end(self) -> Fraction | None:
         if self._wav_end is not None:
@@ -141,10 +143,10 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         if not (self.container.is_local and self._has_timestamps and self.is_length_stated):
             return None
         with self.container.probe() as handle:
-            stream: Any = handle.streams[self.stream.index]
+            stream = get_same_stream(handle, self.stream)
 
             def frames() -> Iterator[AudioFrame]:
-                return (frame for packet in iter_packets(handle, stream) for frame in packet.decode())
+                return (frame for packet in iter_packets(handle, stream) for frame in stream.decode(packet))
 
             first = next(frames(), None)
             last_second_ticks = int((end - 1) / self._time_base) + self._start_ticks
@@ -173,14 +175,14 @@ class AudioFileTrack(FileTrack[AudioChunk]):
     def describe(self) -> TrackMetadata:
         return TrackMetadata(sample_rate=self.rate, channels=self.channels, stream=self.stream.index)
 
-    def decode(self, packet: Packet[Any]) -> Iterator[AudioChunk]:
+    def decode(self, packet: Packet[Stream]) -> Iterator[AudioChunk]:
         if self.decoded_until is None and packet.pos is not None:
             self.first_byte = packet.pos
         if self.container.format == "mp3" and bytes(packet).startswith(MP3_TAGS):
             return
         yield from super().decode(packet)
 
-    def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
+    def _decode_packet(self, packet: Packet[Stream]) -> Iterable[Any]:
         """Decode a packet. For a pause in AMR speech (see the frame type in bits 3–6 of byte 0), return silence."""
         pauses = AMR_SILENCE_FRAME_TYPES.get(self.stream.codec_context.name, ())
         if pauses and packet.size and ((memoryview(packet)[0] >> 3) & 15) in pauses:

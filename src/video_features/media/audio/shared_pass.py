@@ -25,6 +25,7 @@ from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
+from ..containers.container import get_same_stream
 from ..containers.file_track import decode_track
 from ..containers.media_file import MediaFile
 from ..containers.scan_cache import get_track_key
@@ -75,7 +76,7 @@ class SharedPass:
             source = stack.enter_context(open_source(origin, identity=track.container.identity))
             assert isinstance(source, MediaFile)
             source.warnings.is_quiet = True  # each reader reports the warnings of the blocks that it reads
-            self.track = AudioFileTrack(source.container, source.container.handle.streams[track.stream.index])
+            self.track = AudioFileTrack(source.container, get_same_stream(source.container.handle, track.stream))
             self._resources = stack.pop_all()
         self.start_seconds = Fraction(0)
         self.error: MediaError | None = None

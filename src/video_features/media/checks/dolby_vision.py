@@ -9,7 +9,7 @@ byte  0        1        2                  3                    4
 from __future__ import annotations
 
 import struct
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING
 
 from ..containers.container import MATROSKA, MP4, Container
 from ..parsers.container_elements import (
@@ -19,6 +19,9 @@ from ..parsers.container_elements import (
     unpack_at,
 )
 
+if TYPE_CHECKING:
+    from av.video.stream import VideoStream
+
 RECORD_BOXES = (b"dvcC", b"dvvC", b"dvwC")
 MATROSKA_RECORD = (b"\x41\xe4", b"\x41\xed")  # BlockAdditionMapping, BlockAddIDExtraData
 MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, BlockAddIDType
@@ -26,7 +29,7 @@ MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, Block
 IPT_PROFILES = (5, 10, 20)
 
 
-def warn_about_dolby_vision(container: Container, stream: Any) -> None:
+def warn_about_dolby_vision(container: Container, stream: VideoStream) -> None:
     """Warn if the colors of a stream are right only after Dolby's own processing."""
     # Only MP4 and Matroska are parsed, and the affected profiles do not use H.264 or older MPEG codecs.
     if container.format not in (MP4, MATROSKA) or stream.codec_context.name.startswith(("h264", "mpeg")):
@@ -48,14 +51,14 @@ def warn_about_dolby_vision(container: Container, stream: Any) -> None:
         )
 
 
-def _find_mp4_record(file: IO[bytes], stream: Any) -> int | None:
+def _find_mp4_record(file: IO[bytes], stream: VideoStream) -> int | None:
     track = find_mp4_track(file, stream.id)
     if track is None:
         return None
     return next((box.start for box in iter_sample_entry_boxes(file, track) if box.name in RECORD_BOXES), None)
 
 
-def _find_matroska_record(file: IO[bytes], stream: Any) -> int | None:
+def _find_matroska_record(file: IO[bytes], stream: VideoStream) -> int | None:
     kind = find_matroska_track(file, stream.index, *MATROSKA_RECORD_TYPE)
     if kind is None or unpack_at(file, kind.end - 4, "4s")[0] not in RECORD_BOXES:
         return None

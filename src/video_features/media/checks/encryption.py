@@ -18,13 +18,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING
 
 from ..containers.container import MATROSKA, MP4, Container
 from ..parsers.container_elements import Element, find_boxes, find_matroska_track, find_mp4_track, iter_boxes
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
 
 FAIRPLAY_ENTRIES = {b"drmi", b"drms", b"drmt"}
 ENCRYPTED_ENTRIES = FAIRPLAY_ENTRIES | {b"encv", b"enca", b"enct", b"encs", b"encm"}
@@ -48,7 +49,7 @@ class Encryption:
 class EncryptionGuard:
     """Detects encrypted packets by their side data, or by their timestamps if only some time ranges are encrypted."""
 
-    def __init__(self, container: Container, stream: Any) -> None:
+    def __init__(self, container: Container, stream: Stream) -> None:
         self._container = container
         self._stream = stream
         encryption = detect_encryption(container, stream) if container.is_local else None
@@ -58,7 +59,7 @@ class EncryptionGuard:
             self._scheme = encryption.scheme
             self.spans = encryption.spans or ()
 
-    def error_message(self, packet: Packet[Any]) -> str | None:
+    def error_message(self, packet: Packet[Stream]) -> str | None:
         """Return why a packet cannot be decoded, or None if it is not encrypted."""
         if self.spans:  # the encrypted DTS ranges that the container declares
             # FFmpeg may drop the encrypted packets and end the stream early. The final flush packet, which has no DTS,
@@ -77,7 +78,7 @@ class EncryptionGuard:
         return encryption_message(self._container, self._stream, scheme, max(Fraction(0), start))
 
 
-def encryption_message(container: Container, stream: Any, scheme: str, start: Fraction = Fraction(0)) -> str:
+def encryption_message(container: Container, stream: Stream, scheme: str, start: Fraction = Fraction(0)) -> str:
     """Return the error message for a stream that is encrypted from `start` seconds on."""
     where = ""
     remedy = "decrypt the file first"
@@ -87,7 +88,7 @@ def encryption_message(container: Container, stream: Any, scheme: str, start: Fr
     return f"{container.location}: the {stream.type} is encrypted{where} ({scheme}); {remedy}"
 
 
-def detect_encryption(container: Container, stream: Any) -> Encryption | None:
+def detect_encryption(container: Container, stream: Stream) -> Encryption | None:
     """Return the encryption that the container declares for a stream, if any."""
     if container.format == MP4:
         return _detect_in_mp4(container, stream)
@@ -106,7 +107,7 @@ def detect_encryption(container: Container, stream: Any) -> Encryption | None:
     return None if scheme is None else Encryption(scheme)
 
 
-def _detect_in_mp4(container: Container, stream: Any) -> Encryption | None:
+def _detect_in_mp4(container: Container, stream: Stream) -> Encryption | None:
     """Check a track's sample descriptions. If only some are encrypted, find the time ranges that use them."""
     with container.open_binary() as file:
         track = find_mp4_track(file, stream.id)
@@ -185,7 +186,7 @@ def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[
     return spans
 
 
-def _get_stream_type(stream: Any) -> int:
+def _get_stream_type(stream: Stream) -> int:
     """Return the MPEG-TS stream type, which FFmpeg reports as the first byte of the codec tag."""
     try:
         return ord(stream.codec_context.codec_tag[0])
@@ -193,7 +194,7 @@ def _get_stream_type(stream: Any) -> int:
         return error.object[0]
 
 
-def _detect_in_transport_stream(container: Container, stream: Any) -> str | None:
+def _detect_in_transport_stream(container: Container, stream: Stream) -> str | None:
     """Return the encryption scheme of an MPEG-TS stream, or None. A partly scrambled stream only gets a warning."""
     if stream.codec_context is not None and _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
         return "SAMPLE-AES"

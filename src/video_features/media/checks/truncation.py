@@ -7,7 +7,7 @@ original file, and some files have timestamps that do not start at 0.
 from __future__ import annotations
 
 import io
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..containers.container import MATROSKA, MP4, Container
 from ..formats.wav import WavHeader
@@ -15,6 +15,7 @@ from ..parsers import container_elements
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
 
 # FFmpeg derives the duration of these formats from the timestamps, so truncation leaves no trace.
 FORMATS_WITHOUT_LENGTH = {"mpeg", "mpegts", "nut", "ogg"}
@@ -41,7 +42,7 @@ def can_prove_truncation(container: Container) -> bool:
     return container.format in (*ELEMENT_PARSERS, *LAST_PACKET_CHECKS, *WAV_FORMATS)
 
 
-def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
+def is_truncated(container: Container, last_packet: Packet[Stream] | None) -> bool:
     """Return True if bytes are missing at the end of a file.
 
     A format that has no check counts as truncated, except for live streams and `FORMATS_WITHOUT_LENGTH`.
@@ -69,11 +70,11 @@ def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
 
 
 def _last_indexed_byte(container: Container) -> int:
-    streams: Any = container.handle.streams
+    streams = container.handle.streams
     return max((entry.pos + entry.size for stream in streams for entry in stream.index_entries), default=0)
 
 
-def _is_complete_mp3_frame(packet: Packet[Any]) -> bool:
+def _is_complete_mp3_frame(packet: Packet[Stream]) -> bool:
     """Return whether a frame has as many bytes as its bit rate and duration imply."""
     header = int.from_bytes(bytes(packet)[:4], "big")
     is_mpeg1 = (header >> 19) & 1
@@ -82,7 +83,7 @@ def _is_complete_mp3_frame(packet: Packet[Any]) -> bool:
     return packet.size >= max(4, int(bits / 8))
 
 
-def _is_complete_flac_frame(packet: Packet[Any]) -> bool:
+def _is_complete_flac_frame(packet: Packet[Stream]) -> bool:
     """Verify the CRC-16 in the last two bytes of a frame."""
     frame = bytes(packet)
     if frame[-ID3_TAG_BYTES:].startswith(b"TAG"):

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from fractions import Fraction
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
 import av
 import av.logging
@@ -28,8 +28,11 @@ from .ffmpeg_calls import FFMPEG_ERRORS, NO_EXTERNAL_ACCESS, ffmpeg_error_text
 if TYPE_CHECKING:
     from av.container import InputContainer
     from av.packet import Packet
+    from av.stream import Stream
 
 log = logging.getLogger(__name__)
+
+StreamT = TypeVar("StreamT", bound="Stream")
 
 # An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If the file has an `av_options` method, the
 # method supplies extra arguments for `av.open`.
@@ -103,7 +106,7 @@ class Container:
             return None
         return self.handle.duration * MICROSECOND
 
-    def start_ticks(self, stream: Any) -> int:
+    def start_ticks(self, stream: Stream) -> int:
         """Return a stream's timestamp at 0 s: the container's start, rounded to a tick as in FFmpeg's tools."""
         if not stream.time_base:
             return 0
@@ -115,10 +118,10 @@ class Container:
             return int(stream.start_time)
         return round(start)
 
-    def to_seconds(self, stream: Any, ticks: int) -> Fraction:
-        return (ticks - self.start_ticks(stream)) * Fraction(stream.time_base or 0)
+    def to_seconds(self, stream: Stream, ticks: int) -> Fraction:
+        return (ticks - self.start_ticks(stream)) * get_time_base(stream)
 
-    def latest_seconds(self, ends: Mapping[Any, int]) -> Fraction:
+    def latest_seconds(self, ends: Mapping[Stream, int]) -> Fraction:
         """Return the latest time among `ends` ({stream: ticks}), or 0 if it is empty."""
         return max((self.to_seconds(stream, ticks) for stream, ticks in ends.items()), default=Fraction(0))
 
@@ -231,7 +234,19 @@ def read_first_bytes(file: AvInput, size: int) -> bytes:
         return binary.read(size)
 
 
-def iter_packets(container: InputContainer, *streams: Any, ends: dict[Any, int] | None = None) -> Iterator[Packet[Any]]:
+def get_time_base(stream: Stream) -> Fraction:
+    """Return the seconds per tick of a stream's timestamps, or 0 if the stream has no time base."""
+    return Fraction(stream.time_base or 0)
+
+
+def get_same_stream(reopened: InputContainer, stream: StreamT) -> StreamT:
+    """Return the counterpart of `stream` in another container of the same file."""
+    return cast(StreamT, reopened.streams[stream.index])
+
+
+def iter_packets(
+    container: InputContainer, *streams: Stream, ends: dict[Stream, int] | None = None
+) -> Iterator[Packet[Stream]]:
     """Yield the packets of these streams (default: all), except for streams that FFmpeg discovers mid-file.
 
     If given, `ends` is updated with the end of each stream's latest packet, in ticks.

@@ -19,16 +19,21 @@ from ...errors import MediaError
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
-from .container import MP4, Container, iter_packets
+from .container import MP4, Container, get_same_stream, get_time_base, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
 if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
+    from av.index import IndexEntries
     from av.packet import Packet
+    from av.stream import Stream
+    from av.video.stream import VideoStream
     from typing_extensions import Self
 
 log = logging.getLogger(__name__)
 
 S = TypeVar("S")
+StreamT_co = TypeVar("StreamT_co", bound="VideoStream | AudioStream", covariant=True)
 TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
 # Without proof that bytes are missing, a stream may end this many seconds before its declared end.
@@ -49,7 +54,7 @@ class IndexSummary:
     is_edited: bool  # an edit list hides more than the encoder delay, at the start or in the middle
 
 
-class FileTrack(Generic[S]):
+class FileTrack(Generic[S, StreamT_co]):
     """One pass over a PyAV stream. Implements `Track`. Raises MediaError if FFmpeg has no decoder for the stream.
 
     Undecodable data at the very start or end of the stream is skipped with a warning. In a live stream, all
@@ -59,12 +64,12 @@ class FileTrack(Generic[S]):
     kind: ClassVar[str]  # "video" or "audio", for messages
     sample_noun: ClassVar[str]  # "frame" or "sample", for messages
 
-    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: StreamT_co, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         if stream.codec_context is None:
             raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
         if not stream.codec_context.is_open:  # another track may have decoded the stream
             # Frame threading adds one frame of latency per thread, so live streams use only slice threading.
-            stream.thread_type = "SLICE" if container.is_live else "AUTO"
+            stream.codec_context.thread_type = "SLICE" if container.is_live else "AUTO"
         leak_after_fork(self)  # the decoder has threads
         self.container = container
         self.stream = stream
@@ -75,7 +80,7 @@ class FileTrack(Generic[S]):
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
         self._last_tick = self._start_ticks  # the end of the packets so far
-        self._last_packet: Packet[Any] | None = None
+        self._last_packet: Packet[Stream] | None = None
         self._read_failed = False  # the file could not be read to its end
         self._has_timestamps = True  # False if the file has none and FFmpeg generates them
 
@@ -108,7 +113,7 @@ class FileTrack(Generic[S]):
         if self.container.has_placeholder_length:
             return None
         if self.container.format == "avi" and stream.frames:  # FFmpeg only estimates a truncated AVI's duration
-            return Fraction(stream.frames * stream.time_base)
+            return stream.frames * get_time_base(stream)
         ticks = stream.duration if self.index_summary is None else self.index_summary.ticks
         if ticks and ticks > 0 and stream.time_base:
             return self.start_seconds + Fraction(ticks * stream.time_base)
@@ -126,7 +131,7 @@ class FileTrack(Generic[S]):
         samples, and some muxers write the duration in the wrong time base.
         """
         stream = self.stream
-        entries: Any = stream.index_entries
+        entries = stream.index_entries
         if self.container.format != MP4 or len(entries) < 2:
             return None
         span = entries[-1].timestamp - entries[0].timestamp
@@ -140,7 +145,7 @@ class FileTrack(Generic[S]):
             return None
         return self._summarize_visible_entries(entries, sample_ticks)
 
-    def _summarize_visible_entries(self, entries: Any, sample_ticks: Fraction) -> IndexSummary | None:
+    def _summarize_visible_entries(self, entries: IndexEntries, sample_ticks: Fraction) -> IndexSummary | None:
         """Summarize the index entries that no edit list hides, or return None if all entries are hidden."""
         visible = [index for index, entry in enumerate(entries) if not entry.is_discard]
         if not visible:
@@ -148,7 +153,7 @@ class FileTrack(Generic[S]):
         first, last = visible[0], visible[-1]
         ticks = entries[last].timestamp - entries[first].timestamp + sample_ticks
         hides_middle = len(visible) < last - first + 1
-        hides_start = first * sample_ticks * self.stream.time_base > MAX_LOST_SECONDS
+        hides_start = first * sample_ticks * get_time_base(self.stream) > MAX_LOST_SECONDS
         return IndexSummary(len(visible), round(ticks), is_edited=hides_middle or hides_start)
 
     @contextmanager
@@ -158,9 +163,9 @@ class FileTrack(Generic[S]):
         The new track reports to `warnings`, by default the source's.
         """
         with self.container.reopen(warnings=warnings) as reopened:
-            yield type(self)(reopened, reopened.handle.streams[self.stream.index], self.options)
+            yield type(self)(reopened, get_same_stream(reopened.handle, self.stream), self.options)
 
-    def decode(self, packet: Packet[Any]) -> Iterator[S]:
+    def decode(self, packet: Packet[Stream]) -> Iterator[S]:
         """Yield the samples that a packet completes. Raises MediaError if it is encrypted or too much data was lost.
 
         A decoding error is not raised at once. It is kept in `_error` until the next decoded sample shows how much data
@@ -191,10 +196,10 @@ class FileTrack(Generic[S]):
     def _report_live_fault(self, kind: str, detail: str) -> None:
         self.container.live_faults.report(kind, self.decoded_until or Fraction(0), detail)
 
-    def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
+    def _decode_packet(self, packet: Packet[Stream]) -> Iterable[Any]:
         yield from self.decoder.decode(packet)
 
-    def _raise_if_encrypted(self, packet: Packet[Any]) -> Iterator[S]:
+    def _raise_if_encrypted(self, packet: Packet[Stream]) -> Iterator[S]:
         """If the packet is encrypted, yield the samples before it and raise MediaError."""
         reason = self.encryption_guard.error_message(packet)
         if reason is not None:
@@ -314,7 +319,7 @@ class FileTrack(Generic[S]):
 
     @cached_property
     def _time_base(self) -> Fraction:
-        return Fraction(self.stream.time_base or 0)
+        return get_time_base(self.stream)
 
     def _to_samples(self, decoded: Any) -> Iterator[S]:
         """Yield the samples that become complete with one of PyAV's decoded frames."""
@@ -325,14 +330,17 @@ class FileTrack(Generic[S]):
         return iter(())
 
 
-def decode_tracks(container: Container, tracks: Collection[Track], active: Collection[FileTrack[Any]]) -> TrackSamples:
+AnyFileTrack = FileTrack[Any, "VideoStream | AudioStream"]
+
+
+def decode_tracks(container: Container, tracks: Collection[Track], active: Collection[AnyFileTrack]) -> TrackSamples:
     """Decode the `active` tracks, each of a different stream, in one pass from the container's current position.
 
     Yields (track, sample), or (track, error) when a track fails. `tracks` holds the tracks that the caller still wants:
     the caller cancels a track by removing it during iteration. Raises MediaError if the container cannot be read.
     """
-    reading = {track.stream: track for track in active}
-    ends: dict[Any, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
+    reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
+    ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     read_error: Exception | None = None
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
@@ -359,7 +367,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
         yield from _finish_track(track, container.latest_seconds(ends), read_error)
 
 
-def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Exception | None) -> TrackSamples:
+def _finish_track(track: AnyFileTrack, file_end: Fraction, read_error: Exception | None) -> TrackSamples:
     """Yield a track's buffered samples at the end of the file.
 
     If the track is incomplete, the last item is a MediaError, which is yielded instead of raised.
@@ -374,7 +382,7 @@ def _finish_track(track: FileTrack[Any], file_end: Fraction, read_error: Excepti
         yield track, error
 
 
-def decode_track(track: FileTrack[Any]) -> Iterator[Any]:
+def decode_track(track: AnyFileTrack) -> Iterator[Any]:
     """Yield every sample of one track from the container's current position.
 
     If decoding fails, the last item is a MediaError, which is yielded instead of raised.

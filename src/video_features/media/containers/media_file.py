@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
@@ -30,8 +30,13 @@ from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
 from ..video.video_track import DeinterlacedTrack, VideoFileTrack
 from .container import AvInput, Container
-from .file_track import FileTrack, TrackSamples, decode_track, decode_tracks
+from .file_track import AnyFileTrack, FileTrack, TrackSamples, decode_track, decode_tracks
 from .stream_selection import select_audio_stream, select_video_stream
+
+if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 
 class MediaFile:
@@ -55,8 +60,8 @@ class MediaFile:
         self.container = self.container_class(file, identity, warnings, source_fps=source_fps)
         self.warnings = self.container.warnings
         # Cache the streams and tracks, so that callers with equal options share a track, which is decoded only once.
-        self._video_streams: dict[str | None, Any] = {}
-        self._audio_streams: dict[str | None, Any] = {}
+        self._video_streams: dict[str | None, VideoStream] = {}
+        self._audio_streams: dict[str | None, AudioStream] = {}
         self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
         self._audio_tracks: dict[int, AudioFileTrack] = {}
         self._has_been_read = False
@@ -153,7 +158,7 @@ class MediaFile:
                 # If seeking works, this removes the track from `pending`.
                 yield self._read_with_seeking(track, tracks, wants, pending)
         # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.
-        shared: dict[Any, FileTrack[Any]] = {}  # {stream: track}
+        shared: dict[Stream, AnyFileTrack] = {}
         if not self._has_been_read:
             for track in pending:
                 shared.setdefault(track.stream, track)
@@ -167,10 +172,10 @@ class MediaFile:
 
     def _read_with_seeking(
         self,
-        track: FileTrack[Any],
+        track: AnyFileTrack,
         tracks: Collection[Track],
         wants: FramePredicate | None,
-        pending: list[FileTrack[Any]],
+        pending: list[AnyFileTrack],
     ) -> TrackSamples:
         """Yield a track's frames, seeking past unneeded frames. If this works, remove the track from `pending`.
 

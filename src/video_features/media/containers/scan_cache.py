@@ -6,14 +6,14 @@ import threading
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from functools import wraps
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from ..._utils.process import on_fork
 from ..source import SourceWarnings
-from .file_track import FileTrack
+from .file_track import AnyFileTrack
 
 T = TypeVar("T")
-AnyTrack = TypeVar("AnyTrack", bound=FileTrack[Any])
+AnyTrack = TypeVar("AnyTrack", bound=AnyFileTrack)
 
 
 class ScanCache(Generic[T]):
@@ -28,13 +28,13 @@ class ScanCache(Generic[T]):
         self._reset_lock()
         on_fork(in_child=self._reset_lock)
 
-    def get(self, track: FileTrack[Any]) -> T | None:
+    def get(self, track: AnyFileTrack) -> T | None:
         value = self._values.get(get_track_key(track))
         if value is not None:
             self.put(track, value)
         return value
 
-    def put(self, track: FileTrack[Any], value: T) -> None:
+    def put(self, track: AnyFileTrack, value: T) -> None:
         if not is_cacheable(track):
             return
         key = get_track_key(track)
@@ -48,7 +48,7 @@ class ScanCache(Generic[T]):
         self._lock = threading.Lock()
 
 
-def is_cacheable(track: FileTrack[Any]) -> bool:
+def is_cacheable(track: AnyFileTrack) -> bool:
     """Return whether a change of the track's content would also change its key.
 
     This is not so for a URL, or for a playlist, whose content is in other files.
@@ -58,7 +58,7 @@ def is_cacheable(track: FileTrack[Any]) -> bool:
     return container.is_local and container.identity.local_path is not None and not is_playlist
 
 
-def get_track_key(track: FileTrack[Any]) -> Hashable:
+def get_track_key(track: AnyFileTrack) -> Hashable:
     """Return a value that is equal for tracks that read the same version of a file in the same way."""
     identity = replace(track.container.identity, resolved=None)  # `resolved` may hold an open archive
     return identity, identity.inode, identity.changed_ns, track.stream.index, track.options, track.container.source_fps

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import MediaError
 from ..open_source import open_source
 from ..source import PLAYBACK_READ_OPTIONS
 from ..timeline.timecodes import Timecode
+
+if TYPE_CHECKING:
+    from av.container import InputContainer
+    from av.stream import Stream
 
 
 class MediaRange(NamedTuple):
@@ -28,7 +32,7 @@ def probe_range(location: str) -> MediaRange:
         handle = source.container.handle
         # QuickTime stores the timecode tag on a stream, whereas MXF and DV store it on the container. Matroska spells
         # the tag's name in uppercase.
-        owners: list[Any] = [*handle.streams.video, handle, *handle.streams]
+        owners: list[Stream | InputContainer] = [*handle.streams.video, handle, *handle.streams]
         timecode = _find_timecode(owners)
         try:
             track = source.frame_track(PLAYBACK_READ_OPTIONS)
@@ -38,7 +42,7 @@ def probe_range(location: str) -> MediaRange:
         return MediaRange(timecode, seconds, float(track.fps))
 
 
-def _find_timecode(owners: list[Any]) -> Timecode | None:
+def _find_timecode(owners: list[Stream | InputContainer]) -> Timecode | None:
     """Return the first valid timecode in the tags of these streams or containers."""
     for owner in owners:
         for name, value in owner.metadata.items():

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from typing import Any
 
-from av.stream import Disposition
+from av.audio.stream import AudioStream
+from av.packet import Packet
+from av.stream import Disposition, Stream
+from av.video.stream import VideoStream
 
 from ...errors import MediaError, NotApplicableError, pluralize
 from ...messages import Hint, Message, Setting
 from ..checks.encryption import detect_encryption, encryption_message
-from .container import Container, iter_packets
+from .container import Container, StreamT, iter_packets
 
 COVER_ART = Disposition.attached_pic | Disposition.timed_thumbnails
 WEBP_ANIMATION_FLAG = 2  # in the VP8X chunk
@@ -21,7 +23,7 @@ PROBED_SECONDS = 5
 PROBED_BYTES = 5_000_000
 
 
-def select_video_stream(container: Container, selector: str | None) -> Any:
+def select_video_stream(container: Container, selector: str | None) -> VideoStream:
     """Return the video stream with the index or language `selector`. Raises MediaError if it is missing or encrypted.
 
     Without a selector, the choice follows the ffmpeg command: the stream that is flagged as default wins, unless
@@ -40,7 +42,7 @@ def select_video_stream(container: Container, selector: str | None) -> Any:
     if len(matches) > 1:
         early, stills = _probe_streams(container, matches, preferred)
 
-    def rank(stream: Any) -> tuple[bool, bool, bool, int]:
+    def rank(stream: VideoStream) -> tuple[bool, bool, bool, int]:
         weight = _pixel_count(stream) + (DEFAULT_STREAM_BONUS_PIXELS if _is_default(stream) else 0)
         has_decoder = stream.codec_context is not None
         is_moving = stream.index not in stills
@@ -50,13 +52,13 @@ def select_video_stream(container: Container, selector: str | None) -> Any:
     return _select_best(container, "video", matches, rank, stills)
 
 
-def select_audio_stream(container: Container, selector: str | None) -> Any:
+def select_audio_stream(container: Container, selector: str | None) -> AudioStream:
     """Return the audio stream with the index or language `selector`. Raises MediaError if it is missing or encrypted.
 
     Without a selector, prefer the stream that is flagged as default, then the most channels, then the lowest index.
     """
 
-    def rank(stream: Any) -> tuple[bool, bool, int]:
+    def rank(stream: AudioStream) -> tuple[bool, bool, int]:
         return stream.codec_context is not None, _is_default(stream), _channel_count(stream)
 
     streams = list(container.handle.streams.audio)
@@ -74,8 +76,8 @@ def needs_pillow(container: Container) -> bool:
 
 
 def _match_streams(
-    container: Container, kind: str, streams: list[Any], candidates: list[Any], selector: str | None
-) -> list[Any]:
+    container: Container, kind: str, streams: list[StreamT], candidates: list[StreamT], selector: str | None
+) -> list[StreamT]:
     """Return the streams that `selector`, an index or a language, matches. None matches all `candidates`.
 
     `streams` are all streams of this kind, and `candidates` exclude streams such as cover art. Only an index can select
@@ -103,10 +105,10 @@ def _match_streams(
 def _select_best(
     container: Container,
     kind: str,
-    streams: Sequence[Any],
-    rank: Callable[[Any], tuple[int, ...]],
+    streams: Sequence[StreamT],
+    rank: Callable[[StreamT], tuple[int, ...]],
     stills: Collection[int] = (),
-) -> Any:
+) -> StreamT:
     """Return the best unencrypted stream, and warn about the others. Raises MediaError if there is none.
 
     `stills` are the indices of the streams that have only one image.
@@ -124,7 +126,7 @@ def _select_best(
     return best
 
 
-def _find_encrypted(container: Container, streams: Sequence[Any]) -> dict[int, str]:
+def _find_encrypted(container: Container, streams: Sequence[Stream]) -> dict[int, str]:
     """Return {index: scheme} for the streams that are encrypted throughout."""
     if len(streams) == 1 and not container.is_local and streams[0].codec_context is not None:
         return {}  # avoid extra requests: the packets reveal encryption too
@@ -132,7 +134,7 @@ def _find_encrypted(container: Container, streams: Sequence[Any]) -> dict[int, s
     return {index: info.scheme for index, info in detected.items() if info is not None and info.spans is None}
 
 
-def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[int]) -> tuple[set[int], set[int]]:
+def _probe_streams(container: Container, streams: Sequence[Stream], preferred: set[int]) -> tuple[set[int], set[int]]:
     """Return two sets of stream indices: the streams that start early in the file, and the single images.
 
     Streams without a declared frame count are read up to their second frame. A remote file is read beyond its first
@@ -156,7 +158,7 @@ def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[
     return early, stills
 
 
-def _mark_early_packets(packets: Iterable[Any]) -> Iterator[tuple[int, bool]]:
+def _mark_early_packets(packets: Iterable[Packet[Stream]]) -> Iterator[tuple[int, bool]]:
     """Yield each packet's stream index, and whether the packet is in the part of the file that ffmpeg probes."""
     start = None
     total_bytes = 0
@@ -173,12 +175,12 @@ def _mark_early_packets(packets: Iterable[Any]) -> Iterator[tuple[int, bool]]:
         yield packet.stream_index, is_early
 
 
-def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
+def _describe_stream(stream: Stream, stills: Collection[int] = ()) -> str:
     """Describe a stream for a message, as in `1 (h264, 640×360, eng)`."""
     facts = [_describe_codec(stream).removeprefix(f"{stream.type} (").removesuffix(")")]
-    if stream.codec_context is not None and stream.type == "video":
+    if stream.codec_context is not None and isinstance(stream, VideoStream):
         facts.append(f"{stream.codec_context.width}×{stream.codec_context.height}")
-    if stream.codec_context is not None and stream.type == "audio":
+    if stream.codec_context is not None and isinstance(stream, AudioStream):
         facts.append(pluralize(_channel_count(stream), "channel"))
     if stream.index in stills:
         facts.append("a single image")
@@ -186,27 +188,27 @@ def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
     return f"{stream.index} ({', '.join(facts)})"
 
 
-def _describe_codec(stream: Any) -> str:
+def _describe_codec(stream: Stream) -> str:
     """Describe a stream's type and codec, as in `audio (aac)`."""
     kind = "cover art" if stream.disposition & COVER_ART else stream.type
     context = stream.codec_context
     return str(kind) if context is None else f"{kind} ({context.codec.canonical_name})"
 
 
-def _languages(stream: Any) -> list[str]:
+def _languages(stream: Stream) -> list[str]:
     """Return a stream's language tags, such as `eng`. A transport stream can have several."""
     tags = stream.metadata.get("language", "").casefold().replace(" ", "")
     return [language for language in tags.split(",") if language not in ("", "und")]
 
 
-def _is_default(stream: Any) -> bool:
+def _is_default(stream: Stream) -> bool:
     return bool(stream.disposition & Disposition.default)
 
 
-def _pixel_count(stream: Any) -> int:
+def _pixel_count(stream: VideoStream) -> int:
     context = stream.codec_context
     return 0 if context is None else int(context.width * context.height)
 
 
-def _channel_count(stream: Any) -> int:
+def _channel_count(stream: AudioStream) -> int:
     return 0 if stream.codec_context is None else int(stream.codec_context.channels)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fractions import Fraction
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import av
 import numpy as np
@@ -13,6 +13,9 @@ from av.container import OutputContainer
 
 from ..audio.audio_track import MAX_OVERSHOOT, AudioFileTrack
 from ..audio.channel_layouts import is_custom
+
+if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
 
 AudioCodec = Literal["aac", "flac", "pcm_s24le", "pcm_f32le"]
 
@@ -67,7 +70,7 @@ class AudioEncoder:
         supported_rates = av.Codec(codec, "w").audio_rates
         if supported_rates and rate not in supported_rates:
             rate = FALLBACK_SAMPLE_RATE
-        self._stream: Any = container.add_stream(codec, rate=rate, layout=self._layout)
+        self._stream: AudioStream = container.add_stream(codec, rate=rate, layout=self._layout)
         if codec == "aac":
             self._stream.bit_rate = AAC_BITS_PER_CHANNEL * channels
         elif codec == "flac":

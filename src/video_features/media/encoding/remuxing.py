@@ -12,11 +12,12 @@ from __future__ import annotations
 import logging
 import struct
 from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import av
 from av.container import InputContainer, OutputContainer
@@ -29,8 +30,8 @@ from ...errors import MediaError
 from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
-from ..containers.container import MP4, iter_packets
-from ..containers.file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, FileTrack, decode_track
+from ..containers.container import MP4, StreamT, get_same_stream, iter_packets
+from ..containers.file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, AnyFileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at
 from ..rendering.alpha import has_webm_alpha
 from ..rendering.container_crop import MATROSKA_FIELDS, MATROSKA_VIDEO
@@ -40,6 +41,11 @@ from ..timeline.frame_ranges import FrameRange
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
 from .video_encoder import DISK_ERRNOS, open_output
+
+if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 log = logging.getLogger(__name__)
 
@@ -186,7 +192,7 @@ class Remuxer:
         self.missing_packets = len(span.packets)
         self.has_audio = False
 
-    def add_video(self, packet: Packet[Any]) -> None:
+    def add_video(self, packet: Packet[Stream]) -> None:
         """Write a packet if it belongs to the range."""
         if packet.pts is None or packet.pts not in self._span.packets:
             return
@@ -198,7 +204,7 @@ class Remuxer:
         self._write("video", packet, pts, dts, max(1, duration))
         self.missing_packets -= 1
 
-    def add_audio(self, packet: Packet[Any]) -> None:
+    def add_audio(self, packet: Packet[Stream]) -> None:
         """Write a packet if it overlaps the range or directly precedes it, since the decoder needs that packet too."""
         if packet.pts is None:
             return
@@ -219,7 +225,7 @@ class Remuxer:
     def close(self) -> None:
         self._container.close()
 
-    def _write(self, kind: str, packet: Packet[Any], pts: int, dts: int, duration: int) -> None:
+    def _write(self, kind: str, packet: Packet[Stream], pts: int, dts: int, duration: int) -> None:
         copy = Packet(bytes(packet))  # do not modify the packet, because overlapping ranges also write it
         copy.stream, copy.time_base, copy.is_keyframe = self._streams[kind], packet.time_base, packet.is_keyframe
         copy.pts, copy.dts, copy.duration = pts, dts, duration
@@ -292,8 +298,9 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
 
     The trial is necessary because some muxers accept a codec without an error, and then write an unreadable file.
     """
+    tracks: list[AnyFileTrack] = [video] if audio is None else [video, audio]
     with video.container.reopen() as source:
-        streams = [source.handle.streams[track.stream.index] for track in (video, audio) if track is not None]
+        streams = [get_same_stream(source.handle, track.stream) for track in tracks]
         packets = _read_first_packets(source.handle, streams)
         expected = {stream.type: _describe_decoding(stream, packets[stream.type]) for stream in streams}
         try:
@@ -312,7 +319,7 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
             return False
 
 
-def _mux_from_zero(output: OutputContainer, stream: Any, packets: list[Packet[Any]]) -> None:
+def _mux_from_zero(output: OutputContainer, stream: Stream, packets: list[Packet[Stream]]) -> None:
     """Write packets to a stream, with consecutive timestamps that start at 0."""
     ticks = 0
     for packet in packets:
@@ -321,11 +328,11 @@ def _mux_from_zero(output: OutputContainer, stream: Any, packets: list[Packet[An
         output.mux(packet)
 
 
-def _read_first_packets(container: InputContainer, streams: list[Any]) -> dict[str, list[Packet[Any]]]:
+def _read_first_packets(container: InputContainer, streams: Sequence[Stream]) -> dict[str, list[Packet[Stream]]]:
     """Return the first packets of each stream, by "video" or "audio". The video packets begin with a keyframe."""
     if not streams:
         return {}
-    packets: dict[str, list[Packet[Any]]] = {stream.type: [] for stream in streams}
+    packets: dict[str, list[Packet[Stream]]] = {stream.type: [] for stream in streams}
     for packet in islice(iter_packets(container, *streams), MAX_SEARCHED_PACKETS):
         found = packets[packet.stream.type]
         can_start = packet.is_keyframe or packet.stream.type == "audio"
@@ -336,14 +343,14 @@ def _read_first_packets(container: InputContainer, streams: list[Any]) -> dict[s
     return packets
 
 
-def _describe_decoding(stream: Any, packets: list[Packet[Any]]) -> object:
+def _describe_decoding(stream: VideoStream | AudioStream, packets: list[Packet[Stream]]) -> object:
     """Return the first frame's pixels, or the audio's sample rate and channel count. None if nothing is decoded."""
     if stream.codec_context is None:
         return None
     for packet in [*packets, None]:
         with log_and_ignore(FFmpegError, log, "Skipping a packet that cannot be decoded"):
             for frame in stream.codec_context.decode(packet):
-                if stream.type == "audio":
+                if isinstance(frame, av.AudioFrame):
                     return frame.sample_rate, frame.layout.nb_channels
                 return to_rgb_bt601(frame, VideoReformatter(), "rgba").to_ndarray().tobytes()
     return None
@@ -351,26 +358,30 @@ def _describe_decoding(stream: Any, packets: list[Packet[Any]]) -> object:
 
 def _add_streams(
     container: OutputContainer, suffix: str, video: VideoFileTrack, audio: AudioFileTrack | None
-) -> dict[str, Any]:
+) -> dict[str, Stream]:
     """Add an output stream for each track, and return the streams by "video" or "audio".
 
     PyAV's template copies rotation, crop, color and HDR metadata. Tags and the pixel aspect ratio are copied here.
     """
-    streams: dict[str, Any] = {}
-    tracks: list[FileTrack[Any]] = [video] if audio is None else [video, audio]
-    for track in tracks:
-        stream = container.add_stream_from_template(track.stream, opaque=True)
-        streams[track.kind] = stream
-        stream.metadata.update({key: value for key, value in track.stream.metadata.items() if key.lower() in KEPT_TAGS})
+    video_copy = _add_stream_like(container, video.stream)
+    streams: dict[str, Stream] = {"video": video_copy}
+    if audio is not None:
+        streams["audio"] = _add_stream_like(container, audio.stream)
     if video.stream.sample_aspect_ratio:
-        streams["video"].codec_context.sample_aspect_ratio = video.stream.sample_aspect_ratio
+        video_copy.codec_context.sample_aspect_ratio = video.stream.sample_aspect_ratio
     if _needs_display_size(video, suffix):
-        streams["video"].metadata["title"] = HEADER_PLACEHOLDER  # reserves header bytes for `_write_display_size`
+        video_copy.metadata["title"] = HEADER_PLACEHOLDER  # reserves header bytes for `_write_display_size`
     # Apple's players reject FFmpeg's default tag for HEVC.
     is_hvc1 = video.codec == "hevc" and suffix in (".mp4", ".mov") and video.stream.codec_tag == "hvc1"
     if is_hvc1 or video.codec in TAG_DEPENDENT_CODECS:
-        streams["video"].codec_tag = video.stream.codec_tag
+        video_copy.codec_tag = video.stream.codec_tag
     return streams
+
+
+def _add_stream_like(container: OutputContainer, template: StreamT) -> StreamT:
+    stream = container.add_stream_from_template(template, opaque=True)
+    stream.metadata.update({key: value for key, value in template.metadata.items() if key.lower() in KEPT_TAGS})
+    return stream
 
 
 def _needs_display_size(video: VideoFileTrack, suffix: str) -> bool:

@@ -9,7 +9,7 @@ import errno
 from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, cast
 
 import av
 from av.codec.context import Flags
@@ -20,6 +20,10 @@ from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
 from ..source import DecodedFrame, Frame
+
+if TYPE_CHECKING:
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 MAX_TIMESCALE = 60_000  # ticks per second; about the finest that MPEG-4 Part 2 allows
 MAX_RATE_DENOMINATOR = 1001  # the denominator of the NTSC rates
@@ -80,8 +84,8 @@ class VideoEncoder:
         ticks_per_second = rate.numerator * max(1, MAX_TIMESCALE // rate.numerator)
         self._time_base = Fraction(1, ticks_per_second)
         self._container = container
-        self._stream: Any = container.add_stream(codec, rate=rate, options=dict(options or {}))
-        context: Any = self._stream.codec_context
+        self._stream = cast("VideoStream", container.add_stream(codec, rate=rate, options=dict(options or {})))
+        context = self._stream.codec_context
         context.width, context.height, context.pix_fmt = like.width, like.height, like.format.name
         context.time_base = self._time_base
         context.sample_aspect_ratio = pixel_aspect
@@ -107,7 +111,7 @@ class VideoEncoder:
     def finish(self) -> None:
         self._mux(self._stream.encode(None))
 
-    def _mux(self, packets: Iterable[Packet[Any]]) -> None:
+    def _mux(self, packets: Iterable[Packet[Stream]]) -> None:
         for packet in packets:
             # Without a duration, the muxer cannot tell when the last frame ends.
             packet.duration = self._durations.pop(packet.pts)

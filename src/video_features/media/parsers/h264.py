@@ -14,13 +14,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import islice, pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from ..containers.container import Container, iter_packets
+from ..containers.container import Container, get_time_base, iter_packets
 from ..timeline.timestamps import DEFAULT_FPS
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
@@ -44,7 +46,7 @@ class NalParser:
     length_bytes: int  # size of each unit's length prefix; 0 for start codes
 
     @classmethod
-    def from_stream(cls, stream: Any) -> NalParser | None:
+    def from_stream(cls, stream: VideoStream) -> NalParser | None:
         """Return a parser for an H.264 or HEVC stream, or None for other codecs and for streams without extradata."""
         codec = stream.codec_context.codec.canonical_name
         header = stream.codec_context.extradata
@@ -72,7 +74,7 @@ class NalParser:
         """Return the first unit of one of these types; empty if there is none."""
         return next((unit for unit_type, unit in self.split(data) if unit_type in types), b"")
 
-    def parameter_sets(self, packet: Packet[Any]) -> tuple[bytes, ...]:
+    def parameter_sets(self, packet: Packet[Stream]) -> tuple[bytes, ...]:
         """Return the parameter sets (VPS, SPS, PPS) that precede the first slice of a packet."""
         slice_types = HEVC_SLICE_TYPES if self.is_hevc else H264_SLICE_TYPES
         parameter_types = HEVC_PARAMETER_TYPES if self.is_hevc else H264_PARAMETER_TYPES
@@ -84,11 +86,11 @@ class NalParser:
                 units.append(unit)
         return tuple(units)
 
-    def starts_closed_gop(self, packet: Packet[Any]) -> bool:
+    def starts_closed_gop(self, packet: Packet[Stream]) -> bool:
         """Return whether a packet holds an IDR frame, which is displayed before the frames of all later packets."""
         return bool(self.find_first(bytes(packet), HEVC_IDR_TYPE if self.is_hevc else H264_IDR_TYPE))
 
-    def is_base_layer(self, packet: Packet[Any]) -> bool:
+    def is_base_layer(self, packet: Packet[Stream]) -> bool:
         """Return whether an HEVC packet belongs to the lowest temporal layer, judging by its first unit."""
         _, unit = next(self.split(bytes(packet)), (0, b""))
         return len(unit) > 1 and (unit[1] & 7) == 1  # nuh_temporal_id_plus1
@@ -107,7 +109,7 @@ class FieldCoding:
     time_scale: Fraction
 
     @classmethod
-    def detect(cls, container: Container, stream: Any) -> FieldCoding | None:
+    def detect(cls, container: Container, stream: VideoStream) -> FieldCoding | None:
         """Detect interlaced H.264 that stores each field (half a frame) in its own packet.
 
         Reads the first packets in a separate pass. Returns None if each packet is a full frame.
@@ -115,14 +117,14 @@ class FieldCoding:
         slice_parser = _SliceHeaderParser.from_stream(stream)
         if slice_parser is None:
             return None
-        packets: list[Packet[Any]] = []
+        packets: list[Packet[Stream]] = []
         with container.probe() as handle:
             packets += islice(iter_packets(handle, handle.streams[stream.index]), FIELD_PROBE_PACKETS)
         packets = [packet for packet in packets if packet.size]
         frames = slice_parser.drop_second_fields(packets)
         if len(frames) == len(packets):
             return None
-        frame_seconds = _median_frame_seconds(frames, stream.time_base)
+        frame_seconds = _median_frame_seconds(frames, get_time_base(stream))
         rate = stream.codec_context.framerate  # if the bitstream declares a rate
         # Muxing a raw stream at its frame rate gives each field the duration of a frame, which halves the speed.
         has_half_speed = bool(rate) and abs(frame_seconds * rate - 2) < TIME_SCALE_TOLERANCE
@@ -140,11 +142,11 @@ class FieldCoding:
         return cls(packets_per_frame, Fraction(rate), time_scale)
 
 
-def _median_frame_seconds(frames: list[Packet[Any]], time_base: Fraction) -> Fraction:
+def _median_frame_seconds(frames: list[Packet[Stream]], time_base: Fraction) -> Fraction:
     """Return the median time between consecutive frames, or 0 if fewer than two frames have a PTS."""
     times = sorted(packet.pts for packet in frames if packet.pts is not None)
     steps = sorted(after - before for before, after in pairwise(times))
-    return steps[len(steps) // 2] * Fraction(time_base) if steps else Fraction(0)
+    return steps[len(steps) // 2] * time_base if steps else Fraction(0)
 
 
 class _BitReader:
@@ -181,12 +183,12 @@ class _SliceHeaderParser:
     frame_num_bits: int
 
     @classmethod
-    def from_stream(cls, stream: Any) -> _SliceHeaderParser | None:
+    def from_stream(cls, stream: VideoStream) -> _SliceHeaderParser | None:
         """Return a parser for a stream, or None if the stream cannot contain field packets."""
         nal_units = NalParser.from_stream(stream)
         if nal_units is None or nal_units.is_hevc:
             return None
-        header = stream.codec_context.extradata
+        header = stream.codec_context.extradata or b""
         # In an avcC record, the first SPS begins at byte 8.
         parameters = header[8:] if nal_units.length_bytes else nal_units.find_first(header, SPS_NAL_TYPE)
         try:
@@ -229,7 +231,7 @@ class _SliceHeaderParser:
         has_frames_only = bits.read_bits(1)
         return None if has_frames_only else cls(nal_units, plane_bits, frame_num_bits)
 
-    def drop_second_fields(self, packets: list[Packet[Any]]) -> list[Packet[Any]]:
+    def drop_second_fields(self, packets: list[Packet[Stream]]) -> list[Packet[Stream]]:
         """Return one packet per frame. A second field has the same frame_num as the first, and the opposite parity."""
         kept = []
         unpaired: tuple[int, int] | None = None  # a field whose partner has not arrived yet
@@ -243,7 +245,7 @@ class _SliceHeaderParser:
                 kept.append(packet)
         return kept
 
-    def _parse_field(self, packet: Packet[Any]) -> tuple[int, int] | None:
+    def _parse_field(self, packet: Packet[Stream]) -> tuple[int, int] | None:
         """Return (frame_num, bottom_field_flag), or None if the packet is a full frame."""
         try:
             bits = _BitReader(self.nal_units.find_first(bytes(packet), *SLICE_NAL_TYPES)[1:SLICE_HEADER_BYTES])

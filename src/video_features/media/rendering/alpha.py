@@ -6,7 +6,7 @@ WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a g
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from av.codec.context import CodecContext
 from av.video.frame import VideoFrame
@@ -16,11 +16,14 @@ from ...messages import Hint
 from ..containers.container import HEADER_BYTES, Container, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
 
+if TYPE_CHECKING:
+    from av.video.stream import VideoStream
+
 LIBVPX_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 HEIF_ALPHA = re.compile(rb"urn:mpeg:(mpegB:cicp:systems:auxiliary:alpha|hevc:2015:auxid:1)")
 
 
-def has_webm_alpha(container: Container, stream: Any) -> bool:
+def has_webm_alpha(container: Container, stream: VideoStream) -> bool:
     """Return whether the packets carry alpha. The header's flag is not enough: browsers set it for opaque video."""
     is_flagged = any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items())
     if is_flagged and stream.codec_context.codec.canonical_name in LIBVPX_DECODERS:
@@ -30,7 +33,7 @@ def has_webm_alpha(container: Container, stream: Any) -> bool:
     return False
 
 
-def create_webm_alpha_decoder(container: Container, stream: Any) -> Any:
+def create_webm_alpha_decoder(container: Container, stream: VideoStream) -> Any:
     """Return a libvpx decoder, which outputs the alpha of a WebM stream. Raises MediaError if FFmpeg lacks libvpx."""
     try:
         decoder = CodecContext.create(LIBVPX_DECODERS[stream.codec_context.codec.canonical_name], "r")
@@ -44,7 +47,7 @@ def create_webm_alpha_decoder(container: Container, stream: Any) -> Any:
     return decoder
 
 
-def find_heif_alpha(container: Container, stream: Any) -> Any | None:
+def find_heif_alpha(container: Container, stream: VideoStream) -> VideoStream | None:
     """Return the stream with the alpha channel of an AVIF or HEIC stream, or None."""
     if not container.is_heif or not HEIF_ALPHA.search(container.read_first_bytes(HEADER_BYTES)):
         return None
@@ -56,7 +59,7 @@ def find_heif_alpha(container: Container, stream: Any) -> Any | None:
     return None
 
 
-def decode_first_frame(container: Container, stream: Any) -> VideoFrame:
+def decode_first_frame(container: Container, stream: VideoStream) -> VideoFrame:
     """Decode the first frame of a stream in a separate pass. Raises MediaError if there is none."""
     try:
         with container.reopen() as reopened:

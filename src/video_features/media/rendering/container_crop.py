@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from itertools import islice
-from typing import IO, Any, NamedTuple
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 from ...messages import Hint
 from ..containers.container import MATROSKA, MP4, Container
@@ -27,6 +27,9 @@ from ..parsers.container_elements import (
     parse_ebml_element,
     unpack_at,
 )
+
+if TYPE_CHECKING:
+    from av.video.stream import VideoStream
 
 MATROSKA_VIDEO = b"\xe0"
 # PixelWidth, PixelHeight, PixelCropLeft, PixelCropTop, PixelCropRight, PixelCropBottom
@@ -49,7 +52,7 @@ class _Rectangle(NamedTuple):
     height: int
 
 
-def choose_crop(container: Container, stream: Any, *, apply: bool) -> Margins | None:
+def choose_crop(container: Container, stream: VideoStream, *, apply: bool) -> Margins | None:
     """Return the margins to remove from the frames of a stream. Warns about a declared crop that is not applied."""
     width, height = stream.codec_context.width, stream.codec_context.height
     if container.format not in (MP4, MATROSKA) or not width or not height:
@@ -74,7 +77,7 @@ def choose_crop(container: Container, stream: Any, *, apply: bool) -> Margins | 
     return margins
 
 
-def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
+def _read_matroska(file: IO[bytes], stream: VideoStream) -> _Rectangle | None:
     """Return the area of the frames that a Matroska track keeps, or None if it declares no crop."""
     video = find_matroska_track(file, stream.index, MATROSKA_VIDEO)
     if video is None:
@@ -90,7 +93,7 @@ def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
     return _Rectangle(left, top, width - left - right, height - top - bottom)
 
 
-def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
+def _read_mp4(file: IO[bytes], stream: VideoStream) -> _Rectangle | None:
     """Return the area of the frames that an MP4 track or a HEIF item keeps."""
     track = find_mp4_track(file, stream.id)
     children = _item_properties(file, stream.id) if track is None else iter_sample_entry_boxes(file, track)

@@ -26,6 +26,7 @@ from .frame_filters import BT601, COLOR_MATRICES, Cropper, Scaler, create_scaler
 from .renderer import TRANSFER_NAMES, ColorTags, Renderer
 
 if TYPE_CHECKING:
+    from av.video.stream import VideoStream
     from torch import Tensor
 
 CUDA_FORMAT = "cuda"  # FFmpeg's pixel format for frames in GPU memory
@@ -38,7 +39,7 @@ PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")  #
 class FrameConverter:
     """Converts one stream's frames to RGB. Raises MediaError if `square_pixels` or `background` cannot be applied."""
 
-    def __init__(self, container: Container, stream: Any, options: ReadOptions) -> None:
+    def __init__(self, container: Container, stream: VideoStream, options: ReadOptions) -> None:
         self._scaler = create_scaler(stream, options, container.location)
         self._hdr_scaler = self._scaler or Scaler(Fraction(1), None, container.location)
         margins = choose_crop(container, stream, apply=options.container_crop)
@@ -58,7 +59,7 @@ class FrameConverter:
         self.needs_alpha_decoder = False  # True if `background` requires `create_webm_alpha_decoder`
         self._prepare_separate_alpha(container, stream)
 
-    def _prepare_separate_alpha(self, container: Container, stream: Any) -> None:
+    def _prepare_separate_alpha(self, container: Container, stream: VideoStream) -> None:
         """Arrange to read an alpha channel that is stored beside the video (WebM, AVIF, HEIC), or warn about it."""
         alpha_stream = find_heif_alpha(container, stream)
         if alpha_stream is None and not has_webm_alpha(container, stream):
@@ -78,7 +79,7 @@ class FrameConverter:
         else:  # a still AVIF or HEIC image
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))
 
-    def find_ignored_matrix(self, stream: Any) -> str:
+    def find_ignored_matrix(self, stream: VideoStream) -> str:
         """Return the name of the stream's color matrix, such as "bt709", if conversion ignores it and uses BT.601.
 
         Returns an empty string if the declared matrix is used, and for RGB, grayscale and HDR streams.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from fractions import Fraction
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from av.filter import Graph
 from av.video.frame import VideoFrame
@@ -15,6 +15,9 @@ from ...messages import Hint, Message, Setting
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..source import ReadOptions
 from .container_crop import Margins
+
+if TYPE_CHECKING:
+    from av.video.stream import VideoStream
 
 # Without these flags, FFmpeg's rounding gives slightly darker RGB than saving the frame as JPEG and loading it.
 ACCURATE_SCALE_FLAGS = "bicubic+accurate_rnd+full_chroma_int"
@@ -151,7 +154,7 @@ class Scaler:
         return Setting("colours", "tagged") if self._aspect == 1 else Setting("square_pixels")
 
 
-def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | None:
+def create_scaler(stream: VideoStream, options: ReadOptions, location: str) -> Scaler | None:
     """Return the scaler that the options require, or None if size and color matrix stay the default."""
     pixel_aspect = Fraction(1)
     if options.square_pixels:  # as in ffmpeg, the container's ratio overrides the codec's

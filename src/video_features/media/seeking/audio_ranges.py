@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain, islice, pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import av
 import numpy as np
@@ -29,7 +29,7 @@ from ...errors import MediaError
 from ..audio.audio_track import FORMATS_WITHOUT_TIMESTAMPS, AudioFileTrack
 from ..audio.downmix import Downmixer
 from ..audio.resampling import StreamResampler
-from ..containers.container import iter_packets
+from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..source import AudioChunk
@@ -39,6 +39,7 @@ from .seek import SEEKABLE_AUDIO_FORMATS
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
 
 log = logging.getLogger(__name__)
 
@@ -202,7 +203,7 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
     if grid is None:
         return None
     target = seconds - PREROLL_SECONDS - Fraction(grid.frame_samples, grid.rate)
-    target_ticks = container.start_ticks(track.stream) + math.floor(target / track.stream.time_base)
+    target_ticks = container.start_ticks(track.stream) + math.floor(target / get_time_base(track.stream))
     if container.format in SEEKABLE_AUDIO_FORMATS:
         # Seek in the default stream, because Matroska indexes only the video. The seek lands on a video keyframe, which
         # may be much earlier than the target.
@@ -221,7 +222,7 @@ def _start_before(track: AudioFileTrack, seconds: Fraction) -> _AudioPass | None
     return _AudioPass(first, chunks, grid.origin, skipped=grid.find_sample(first.seconds))
 
 
-def _read_head(track: AudioFileTrack) -> list[Packet[Any]]:
+def _read_head(track: AudioFileTrack) -> list[Packet[Stream]]:
     """Return any packets that an edit list hides at the start of a track, and the first few audible packets."""
     packets = iter_packets(track.container.handle, track.stream)
     head = []
@@ -232,7 +233,7 @@ def _read_head(track: AudioFileTrack) -> list[Packet[Any]]:
     return [*head, *islice(packets, HEAD_PACKETS)]
 
 
-def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _FrameGrid | None:
+def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Stream]]) -> _FrameGrid | None:
     """Find the sample positions at which audio frames start, by decoding `head`, the track's first packets.
 
     The decoder is reset afterwards. Returns None if the packets yield too few frames with timestamps.
@@ -246,7 +247,7 @@ def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _Fram
     if track.decoder.codec.canonical_name == "vorbis":
         frame_samples = math.gcd(frame_samples, VORBIS_FRAME_STEP)
     # The coarsest unit to which the timestamps may have been rounded, in this file or before it was remuxed.
-    tick_seconds = Fraction(track.stream.time_base)
+    tick_seconds = get_time_base(track.stream)
     if track.decoder.codec.canonical_name.startswith(FIXED_FRAME_CODECS):
         tick_seconds = max(tick_seconds, MILLISECOND)
     return _FrameGrid(
@@ -258,13 +259,13 @@ def _measure_frame_grid(track: AudioFileTrack, head: list[Packet[Any]]) -> _Fram
     )
 
 
-def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Any], target_ticks: int) -> bool:
+def _skip_gapless_packets(track: AudioFileTrack, previous: Packet[Stream], target_ticks: int) -> bool:
     """Read the packets after `previous` up to a timestamp, without decoding them.
 
     This replaces seeking in formats whose files can be concatenated, where the same timestamp may occur twice. Returns
     False if the timestamps jump, the sample rate or codec parameters change, or the file ends too early.
     """
-    tolerance_ticks = math.floor(MIN_AUDIO_GAP_SECONDS / track.stream.time_base)
+    tolerance_ticks = math.floor(MIN_AUDIO_GAP_SECONDS / get_time_base(track.stream))
     mask = RATE_MASKS.get(track.container.format, 0)  # selects the sample rate in a packet's header
     rate_bits = _read_header_bits(previous, mask)
     end_ticks = (previous.pts or 0) + (previous.duration or 0)
@@ -295,5 +296,5 @@ def _decode_ogg_vorbis(track: AudioFileTrack) -> Iterator[AudioChunk | MediaErro
     yield from decode_track(track)
 
 
-def _read_header_bits(packet: Packet[Any], mask: int) -> int:
+def _read_header_bits(packet: Packet[Stream], mask: int) -> int:
     return int.from_bytes(bytes(packet)[:3], "big") & mask

@@ -11,7 +11,7 @@ from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...messages import Message
-from ..containers.container import iter_packets
+from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..source import FrameTrack
 from ..timeline.timestamps import FrameTimes
@@ -101,4 +101,4 @@ def _scan_keyframes(track: VideoFileTrack) -> set[int]:
 def _read_declared_keyframes(track: VideoFileTrack, step: Fraction) -> set[int]:
     """Return the frame indices of the keyframes in the container's index. Unlike a scan, this needs no download."""
     ticks = [entry.timestamp for entry in track.stream.index_entries if entry.is_keyframe]
-    return {round((tick - ticks[0]) * track.stream.time_base / step) for tick in ticks}
+    return {round((tick - ticks[0]) * get_time_base(track.stream) / step) for tick in ticks}

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, NamedTuple, overload
+from typing import TYPE_CHECKING, NamedTuple, overload
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -20,7 +20,7 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..containers.container import MP4, iter_packets
+from ..containers.container import MP4, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..containers.scan_cache import cached_scan
@@ -32,6 +32,8 @@ from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_ord
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 log = logging.getLogger(__name__)
 
@@ -81,9 +83,7 @@ class PacketIndex:
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
         ticks = self.dts if track.decoding_times.uses_dts else self.pts
-        starts = _LazyFrameStarts(
-            self, ticks, track.container.start_ticks(track.stream), Fraction(track.stream.time_base)
-        )
+        starts = _LazyFrameStarts(self, ticks, track.container.start_ticks(track.stream), get_time_base(track.stream))
         return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
 
     @cached_property
@@ -287,7 +287,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
         return None
     stream = track.stream
     builder = _IndexBuilder(track)
-    ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
+    ends: dict[Stream, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
     if track.declared_end() is None:  # read the other streams too, because only they can reveal truncation
         demuxed = iter_packets(track.container.handle, ends=ends)
     else:
@@ -318,7 +318,7 @@ class _IndexBuilder:
         self._parameter_sets: set[object] = set()  # the distinct parameter sets that come with keyframes
         self._has_ended = False  # an empty packet has flushed the decoder
 
-    def try_add(self, packet: Packet[Any]) -> bool:
+    def try_add(self, packet: Packet[Stream]) -> bool:
         """Add a packet, or return False if the packet shows that an index would be unreliable."""
         # Side data is rare, and one check for any side data is much faster than a check for each type.
         has_side_data = bool(list(packet.iter_sidedata()))
@@ -338,7 +338,7 @@ class _IndexBuilder:
         self._append(packet, pts, size)
         return True
 
-    def _append(self, packet: Packet[Any], pts: int, size: int) -> None:
+    def _append(self, packet: Packet[Stream], pts: int, size: int) -> None:
         """Record a packet's timestamps, and whether it is displayed and is a keyframe."""
         packets, parser = self._packets, self._parser
         index = len(packets.pts)
@@ -357,7 +357,7 @@ class _IndexBuilder:
         if self._is_hevc and (parser is None or not parser.is_base_layer(packet)):
             packets.can_skip_nonreference = False  # a higher temporal layer may refer to "non-reference" frames
 
-    def finish(self, stream_ends: dict[Any, int]) -> PacketIndex | None:
+    def finish(self, stream_ends: dict[Stream, int]) -> PacketIndex | None:
         """Return the index, or None if there are no timed packets. `stream_ends` is {stream: its end in ticks}."""
         packets, container, stream = self._packets, self._track.container, self._track.stream
         if not packets.pts or not stream.time_base:
@@ -371,7 +371,7 @@ class _IndexBuilder:
         if displayed:
             # In MP4, durations refer to decoding order.
             last = displayed[-1] if container.format == MP4 else packets.display_order[-1]
-            packets.last_duration = self._durations[last] * Fraction(stream.time_base)
+            packets.last_duration = self._durations[last] * get_time_base(stream)
         # Parameter sets apply until they are replaced, so GOPs can be skipped only if all keyframes have equal sets.
         packets.can_skip_gops = _has_ordered_gops(packets) and len(self._parameter_sets) == 1
         return packets
@@ -386,13 +386,13 @@ class _IndexBuilder:
         return self._displayed
 
 
-def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:
+def _has_reliable_times(stream: VideoStream, packets: PacketIndex) -> bool:
     """Return whether the PTS are real presentation times: distinct, and in a plausible order."""
     if not packets.display_order:
         return False
     pts, displayed = np.asarray(packets.pts), np.asarray(packets.display_order)
     steps = np.diff(pts[displayed])
-    if not np.all((steps > 0) & (steps <= MAX_GAP_SECONDS // Fraction(stream.time_base))):
+    if not np.all((steps > 0) & (steps <= MAX_GAP_SECONDS // get_time_base(stream))):
         return False
     # An edit list may hide frames at the start and at the end, but not in between.
     hidden = np.delete(pts, displayed)

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..containers.container import MATROSKA, MP4, iter_packets
+from ..containers.container import MATROSKA, MP4, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
-from ..containers.file_track import FileTrack, decode_track
+from ..containers.file_track import decode_track
 from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
@@ -28,6 +28,8 @@ from ..video.video_track import VideoFileTrack
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 log = logging.getLogger(__name__)
 
@@ -79,12 +81,12 @@ def is_seekable(track: VideoFileTrack) -> bool:
     return track.container.format in SEEKABLE_FORMATS and track.codec in SEEKABLE_CODECS and track.time_scale == 1
 
 
-def are_pts_in_decoding_order(stream: Any, pts: list[int]) -> bool:
+def are_pts_in_decoding_order(stream: VideoStream, pts: list[int]) -> bool:
     """Return whether the PTS are really DTS: they never decrease although the codec reorders frames (B-frames)."""
     return bool(stream.codec_context.has_b_frames) and pts == sorted(pts)
 
 
-def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
+def can_start_at(track: VideoFileTrack, packets: Sequence[Packet[Stream]]) -> bool:
     """Return whether decoding from `packets`, the first packets after a seek, gives the same frames as a full decode.
 
     This resets the track's decoder, and the caller must seek again afterward.
@@ -98,7 +100,7 @@ def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
 def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
     """Seek to the last keyframe before `seconds` and return its time, or None if that fails or is unreliable."""
     handle, stream = track.container.handle, track.stream
-    ticks = math.floor(seconds / stream.time_base) + track.container.start_ticks(stream)
+    ticks = math.floor(seconds / get_time_base(stream)) + track.container.start_ticks(stream)
     try:
         handle.seek(ticks, stream=stream)
         packets = list(islice(iter_packets(handle, stream), CHECKED_PACKETS))
@@ -143,14 +145,14 @@ def _ends_before(sample: Frame | MediaError, seconds: Fraction) -> bool:
     return isinstance(sample, Frame) and sample.end_seconds <= seconds
 
 
-def _is_keyframe(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
+def _is_keyframe(track: VideoFileTrack, packets: Sequence[Packet[Stream]]) -> bool:
     """Return whether the first packet decodes to a keyframe.
 
     The packet's own flag is not enough: in an MP4 file without a keyframe table, every packet has the flag.
     """
     for count in (1, 2):  # a frame takes two packets if each field is coded separately
         try:
-            frames = [frame for packet in packets[:count] for frame in packet.decode()]
+            frames = [frame for packet in packets[:count] for frame in track.stream.decode(packet)]
             frames += track.stream.decode(None)
         except FFMPEG_ERRORS:
             return False
@@ -161,7 +163,7 @@ def _is_keyframe(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
     return False
 
 
-def _needs_earlier_parameter_sets(track: FileTrack[Any], keyframe: Packet[Any]) -> bool:
+def _needs_earlier_parameter_sets(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
     """Return whether this keyframe depends on parameter sets that came only with an earlier keyframe."""
     parser = NalParser.from_stream(track.stream)
     if parser is None or parser.parameter_sets(keyframe) or not track.container.is_local:
@@ -170,7 +172,7 @@ def _needs_earlier_parameter_sets(track: FileTrack[Any], keyframe: Packet[Any]) 
 
 
 @cached_scan(max_tracks=1024)
-def _find_parameter_set_changes(track: FileTrack[Any]) -> list[int]:
+def _find_parameter_set_changes(track: VideoFileTrack) -> list[int]:
     """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
     parser = NalParser.from_stream(track.stream)
     assert parser is not None

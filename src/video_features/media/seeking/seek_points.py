@@ -28,7 +28,7 @@ from av.video.frame import PictureType
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
-from ..containers.container import iter_packets
+from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, decode_track
 from ..containers.scan_cache import ScanCache, is_cacheable
@@ -42,6 +42,7 @@ from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, FramesOrError
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +66,7 @@ class _SeekPoint(NamedTuple):
     # Whether any earlier packet had an out-of-order PTS. From then on, `DecodingTimes` knows that the PTS are real.
     follows_reordering: bool
 
-    def matches(self, packet: Packet[Any]) -> bool:
+    def matches(self, packet: Packet[Stream]) -> bool:
         return (packet.pts, packet.dts, packet.pos, packet.size) == (self.pts, self.dts, self.position, self.size)
 
 
@@ -142,7 +143,7 @@ def has_uneven_packets_before(track: VideoFileTrack, seconds: Fraction) -> bool:
 
 
 def _to_ticks(track: VideoFileTrack, seconds: Fraction) -> int:
-    return seconds // Fraction(track.stream.time_base) + track.container.start_ticks(track.stream)
+    return seconds // get_time_base(track.stream) + track.container.start_ticks(track.stream)
 
 
 def _is_supported(track: VideoFileTrack) -> bool:
@@ -190,7 +191,7 @@ class _Scanner:
         self._parser = NalParser.from_stream(track.stream)
         self._has_b_frames = bool(track.stream.codec_context.has_b_frames)
         self._uses_dts = track.decoding_times.uses_dts
-        time_base = track.stream.time_base
+        time_base = get_time_base(track.stream)
         self._min_distance_ticks = MIN_POINT_DISTANCE_SECONDS // time_base
         self._max_step_ticks = LONG_HOLD_SECONDS // time_base
         self._max_delay_ticks = max(CLOCK_RESET_SECONDS, MAX_DELAY_FRAMES / track.fps) // time_base
@@ -209,7 +210,7 @@ class _Scanner:
                     return
         scan.has_ended = True
 
-    def _try_add(self, packet: Packet[Any]) -> bool:
+    def _try_add(self, packet: Packet[Stream]) -> bool:
         """Add a packet, or return False if it is irregular."""
         scan = self._scan
         dts = packet.dts
@@ -236,7 +237,7 @@ class _Scanner:
             return 0 < pts - scan.recent_pts[-1] <= self._max_step_ticks
         return 0 <= pts - dts <= self._max_delay_ticks and pts not in scan.recent_pts
 
-    def _try_add_keyframe(self, packet: Packet[Any]) -> bool:
+    def _try_add_keyframe(self, packet: Packet[Stream]) -> bool:
         """Make a keyframe a seek point if it is suitable. Returns False if it changes the stream's parameter sets."""
         scan = self._scan
         parameter_sets = () if self._parser is None else self._parser.parameter_sets(packet)
@@ -251,7 +252,7 @@ class _Scanner:
             scan.points.append(_SeekPoint(packet.pts, packet.dts, packet.pos, packet.size, scan.is_reordered))
         return True
 
-    def _is_self_contained(self, keyframe: Packet[Any]) -> bool:
+    def _is_self_contained(self, keyframe: Packet[Stream]) -> bool:
         if self._track.codec in ("mpeg1video", "mpeg2video"):  # quantization matrices apply until this header
             return MPEG_SEQUENCE_HEADER in bytes(keyframe)
         if self._track.codec not in ("h264", "hevc") or self._scan.is_reordered:
@@ -260,7 +261,7 @@ class _Scanner:
         return self._parser is not None and self._parser.starts_closed_gop(keyframe)
 
 
-def _seek(track: VideoFileTrack, previous: _SeekPoint, point: _SeekPoint) -> Packet[Any] | None:
+def _seek(track: VideoFileTrack, previous: _SeekPoint, point: _SeekPoint) -> Packet[Stream] | None:
     """Read up to a seek point, and return its packet, or None if the packet is not found.
 
     Reading begins at the previous point, because FFmpeg derives some timestamps from earlier packets.
@@ -303,7 +304,7 @@ def _start_decoding(
     return None
 
 
-def _decode_alone(track: VideoFileTrack, packet: Packet[Any] | None) -> Any:
+def _decode_alone(track: VideoFileTrack, packet: Packet[Stream] | None) -> Any:
     """Return a packet's frame if it is an intact intra frame, or else None. The decoder is reset afterward."""
     if packet is None:
         return None

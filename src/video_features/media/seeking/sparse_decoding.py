@@ -35,6 +35,7 @@ from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, Frames
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
     from av.video.frame import VideoFrame
 
 log = logging.getLogger(__name__)
@@ -170,7 +171,7 @@ class _SparseReader:
                 )
             )
         self._needed = iter(needed_indices)  # display indices of the needed frames that are still to come
-        self._unread: Iterator[Packet[Any]] = self._demux()
+        self._unread: Iterator[Packet[Stream]] = self._demux()
         self._packet_index = 0  # index of the next packet
 
     def _list_needed_frames(self, wants: FramePredicate) -> list[int]:
@@ -232,7 +233,7 @@ class _SparseReader:
         yield from decoder.decode(None)
         decoder.flush_buffers()  # the next run starts at a keyframe
 
-    def _read_run(self, run: PacketRun) -> Iterator[Packet[Any]]:
+    def _read_run(self, run: PacketRun) -> Iterator[Packet[Stream]]:
         """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it.
 
         A run is the range `first:stop` of packet indices. Raises _PacketMismatch if the file contradicts the index.
@@ -264,7 +265,7 @@ class _SparseReader:
                 return
         raise _PacketMismatch
 
-    def _demux(self) -> Iterator[Packet[Any]]:
+    def _demux(self) -> Iterator[Packet[Stream]]:
         return (packet for packet in iter_packets(self._handle, self._track.stream) if packet.size)
 
     def _wanted_frames(self, wants: FramePredicate) -> Iterator[int]:

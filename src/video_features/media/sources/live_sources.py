@@ -25,6 +25,7 @@ from .memory_frames import FrameIterator
 from .memory_sources import PIPE_LOCATION, Pipe
 
 if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
     from av.container import InputContainer
 
 MAX_HEAD_BYTES = 1 << 23  # more than FFmpeg reads to find the streams
@@ -128,7 +129,7 @@ class _LiveContainer(Container):
 
 
 class _LiveAudioTrack(AudioFileTrack):
-    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
         self._aligner = LiveAudioAligner(container.location, container.live_faults)
 

@@ -22,6 +22,8 @@ from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 # Older codecs, such as MPEG-4, let each decoder round differently, so features would differ from the CPU's.
 EXACT_CODECS = ("h264", "hevc", "av1", "vp8", "vp9")
@@ -33,7 +35,7 @@ class GpuDecodeError(MediaError):
 
 
 @gpu_work()
-def create_gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecoder | None:
+def create_gpu_decoder(gpu: int, container: Container, stream: VideoStream) -> GpuDecoder | None:
     """Return a GPU decoder if its first frame matches the CPU's. Otherwise, log the reason once and return None.
 
     The first frame reveals systematic differences: on a GPU, FFmpeg crops only on the right and at the bottom, and the
@@ -69,7 +71,7 @@ class GpuDecoder:
         self.skip_frame = "DEFAULT"
 
     @gpu_work()
-    def decode(self, packet: Packet[Any] | None) -> list[VideoFrame]:
+    def decode(self, packet: Packet[Stream] | None) -> list[VideoFrame]:
         """Decode a packet. Raises GpuDecodeError if the GPU fails, or does not support a frame's bit depth or size."""
         self._context.skip_frame = self.skip_frame
         try:
@@ -82,7 +84,7 @@ class GpuDecoder:
         return frames
 
 
-def create_gpu_context(gpu: int, container: Container, stream: Any) -> Any:
+def create_gpu_context(gpu: int, container: Container, stream: VideoStream) -> Any:
     """Return a PyAV codec context that decodes the stream on the GPU with this index."""
     import torch
 
@@ -104,7 +106,7 @@ def create_gpu_context(gpu: int, container: Container, stream: Any) -> Any:
     return context
 
 
-def _first_frame_matches_cpu(decoder: GpuDecoder, container: Container, stream: Any) -> bool:
+def _first_frame_matches_cpu(decoder: GpuDecoder, container: Container, stream: VideoStream) -> bool:
     try:
         with container.reopen() as reopened:
             copy = reopened.handle.streams[stream.index]
@@ -125,7 +127,7 @@ def _has_library() -> bool:
     return True
 
 
-def _decode_first(decoder: Any, packets: Iterable[Packet[Any]]) -> VideoFrame:
+def _decode_first(decoder: Any, packets: Iterable[Packet[Stream]]) -> VideoFrame:
     for packet in packets:
         frames: list[VideoFrame] = decoder.decode(packet)
         if frames:

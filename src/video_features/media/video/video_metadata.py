@@ -7,7 +7,7 @@ from contextlib import suppress
 from fractions import Fraction
 from functools import cached_property
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import av.error
 from av.format import Flags
@@ -15,7 +15,7 @@ from av.format import Flags
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
 from ...messages import Hint
-from ..containers.container import MP4, Container, iter_packets
+from ..containers.container import MP4, Container, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
 from ..containers.file_track import FileTrack
 from ..file_kinds import IMAGE_SUFFIXES
@@ -24,6 +24,10 @@ from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
 from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
+
+if TYPE_CHECKING:
+    from av.stream import Stream
+    from av.video.stream import VideoStream
 
 log = logging.getLogger(__name__)
 
@@ -39,13 +43,13 @@ MAX_IMAGES_IN_PHOTO = 3  # a JPEG file may also hold a gain map, a depth map or 
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
 
 
-class VideoTrackMetadata(FileTrack[Frame]):
+class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
     """The base class of `VideoFileTrack`, with the properties that are available without decoding any frames."""
 
     kind = "video"
     sample_noun = "frame"
 
-    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: VideoStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
         self.fields = FieldCoding.detect(container, stream)  # None unless the video is field-coded
         self.time_scale = Fraction(1) if self.fields is None else self.fields.time_scale
@@ -106,7 +110,9 @@ class VideoTrackMetadata(FileTrack[Frame]):
     def _has_steady_rate(self) -> bool:
         """True if the average frame rate agrees with the rate that FFmpeg guesses from the timestamps."""
         average, guessed = self.stream.average_rate, self.stream.guessed_rate
-        return bool(average and guessed) and abs(average - guessed) <= RATE_TOLERANCE * guessed
+        if not average or not guessed:
+            return False
+        return abs(average - guessed) <= RATE_TOLERANCE * guessed
 
     def declared_end(self) -> Fraction | None:
         """Return the end in seconds according to the file's index or, failing that, its header."""
@@ -156,7 +162,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     @cached_property
     def _time_base(self) -> Fraction:
-        return Fraction(self.stream.time_base or 0) * self.time_scale
+        return get_time_base(self.stream) * self.time_scale
 
     @cached_property
     def _avi_frames(self) -> int:
@@ -284,7 +290,7 @@ class MissingFrameDetector:
         """The first and last packet time, in seconds, of each run of continuous audio. Takes a separate pass."""
         if self._container.is_live:
             return []
-        runs: dict[Any, list[list[int]]] = {}  # {stream: [first PTS, last PTS] of each run}
+        runs: dict[Stream, list[list[int]]] = {}  # {stream: [first PTS, last PTS] of each run}
         with self._container.reopen() as reopened:
             handle = reopened.handle
             if not handle.streams.audio:
@@ -312,7 +318,7 @@ def _add_to_audio_runs(runs: list[list[int]], pts: int, time_base: Fraction) -> 
     runs.append([pts, pts])
 
 
-def _lacks_frame_rate(container: Container, stream: Any) -> bool:
+def _lacks_frame_rate(container: Container, stream: VideoStream) -> bool:
     """Return True for concatenated images, such as MJPEG, and for raw H.264 or HEVC without timing information."""
     if container.format in ("h264", "hevc"):
         # The width and the rate are unknown if FFmpeg has not seen a keyframe yet.
@@ -334,7 +340,7 @@ def _lacks_frame_rate(container: Container, stream: Any) -> bool:
     return count > MAX_IMAGES_IN_PHOTO
 
 
-def _declared_fps(stream: Any) -> Fraction:
+def _declared_fps(stream: VideoStream) -> Fraction:
     """Return the declared or guessed frame rate.
 
     For DV and single-frame transport streams, FFmpeg may report 1 / time_base as the rate, and that value is skipped.

@@ -30,7 +30,9 @@ from .video_metadata import FORMATS_WITHOUT_DECLARED_END, VideoTrackMetadata
 
 if TYPE_CHECKING:
     from av.packet import Packet
+    from av.stream import Stream
     from av.video.frame import VideoFrame
+    from av.video.stream import VideoStream
 
 # The limit for the pixels of all frames that are decoded in parallel, which is about 0.5 GB at 8 bits.
 MAX_DECODER_PIXELS = 300_000_000
@@ -40,7 +42,7 @@ MAX_FFMPEG_THREADS = 16  # FFmpeg's own limit for the automatic thread count
 class VideoFileTrack(VideoTrackMetadata):
     """A video stream of a file. Implements `FrameTrack`."""
 
-    def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: VideoStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
         self.skips_frames = False  # True if frames that no model needs may be yielded without pixels
         self.decodes_all_packets = True  # False when seeking
@@ -78,7 +80,7 @@ class VideoFileTrack(VideoTrackMetadata):
             return self.stream.codec_context
         return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
 
-    def _decode_packet(self, packet: Packet[Any]) -> Iterable[VideoFrame]:
+    def _decode_packet(self, packet: Packet[Stream]) -> Iterable[VideoFrame]:
         """Decode a packet. Record its timestamps and flags, because the decoder may return its frame much later."""
         if packet.size:
             self._packet_count += 1
@@ -173,7 +175,7 @@ class DeinterlacedTrack(VideoFileTrack):
         yield from super()._flush()
 
 
-def is_repeat_packet(packet: Packet[Any]) -> bool:
+def is_repeat_packet(packet: Packet[Stream]) -> bool:
     """Return True for an empty packet that repeats the previous frame, as opposed to the final flush packet."""
     return not packet.size and (packet.pts is not None or packet.dts is not None)
 
