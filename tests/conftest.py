@@ -30,6 +30,7 @@ from plugins import install
 from support.case_samples import mark_cases
 from support.media.x86_colors import convert_as_on_x86
 from support.models import published_forms
+from support.models.light_video_model import Means
 from support.network_guard import sitecustomize as network_guard
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
 from video_features import Extractor, load
@@ -410,17 +411,6 @@ def small_vggish(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempP
     monkeypatch.setattr(vggish.Vggish, "__init__", torch.nn.Module.__init__)
     monkeypatch.setattr(vggish.Vggish, "forward", lambda self, examples: examples.flatten(1)[:, :128])
     return partial(load, "vggish", weights=weights, device="cpu")
-
-
-class Means(torch.nn.Module):
-    """A fast substitute for a video model: `size` local means of a clip."""
-
-    def __init__(self, size: int) -> None:
-        super().__init__()
-        self._size = size
-
-    def forward(self, clips: torch.Tensor) -> torch.Tensor:
-        return torch.nn.functional.adaptive_avg_pool3d(clips, (2, 16, 16)).flatten(1)[:, : self._size]
 
 
 @pytest.fixture

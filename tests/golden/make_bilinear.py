@@ -8,9 +8,9 @@ from pathlib import Path
 
 import numpy as np
 
-sys.path.append(str(Path(__file__).parents[1] / "extraction" / "preprocessing"))
+sys.path.append(str(Path(__file__).parents[1]))
 
-from test_transforms import CASES, noise, pytorchs_bilinear, sample
+from support.media.bilinear_cases import CASES, noise, pytorchs_bilinear, sample
 
 samples = [sample(pytorchs_bilinear(noise(shape), size, scale)) for shape, size, scale in CASES]
 np.save(Path(__file__).with_name("bilinear.npy"), np.stack(samples))

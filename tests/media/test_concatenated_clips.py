@@ -9,8 +9,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from test_segments import moving
 
+from support.media.encoded_videos import moving
 from support.media.joined_clips import Clip, clip, join_in_file, join_in_stream
 from support.media.media_files import write_video
 from video_features import MediaError

@@ -13,8 +13,8 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 from av.filter import Graph
-from test_video import MATRICES, with_matrix
 
+from support.media.encoded_videos import MATRICES, with_matrix
 from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import make_reproducible
 from video_features import MediaError, extract, load, plan

@@ -18,12 +18,13 @@ import av
 import numpy as np
 import pytest
 from PIL import Image
-from test_segments import OPEN_GOP, WRITE, extracted, extractor, frames, moving, samples, written
 
 import video_features
 from plugins import colour
+from support.media.encoded_videos import OPEN_GOP, WRITE, moving, written
 from support.media.media_files import write_video
 from support.mocks.servers import serving
+from support.models.identity_extractors import extracted, extractor, frames, samples
 from video_features import Features, MediaError, SettingsError
 from video_features.extraction.sampling.keyframe_sampler import KeyframeSelector
 from video_features.media import Frame, open_source

@@ -13,21 +13,18 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
-from test_damage import lossy
-from test_segments import written
-from test_video import MATRICES, with_matrix
-from test_yuv_planes import FULL, assert_converted_alike, read, write
 
-from support.mocks.simulated_nvdec import FakeGpuContext
+from support.media.encoded_videos import MATRICES, with_matrix, written
+from support.media.packet_loss import lossy
+from support.media.yuv_frames import FULL, assert_equal, read, write
+from support.mocks.simulated_nvdec import GPU, FakeGpuContext
 from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
-from video_features.media import Frame, ReadOptions, iter_samples, open_source
+from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.video import nvdec
 from video_features.runtimes import pytorch
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU, Device
-
-GPU = 3
 
 
 @pytest.fixture
@@ -80,15 +77,6 @@ def test_gpu_frames_match_cpu_frames(
     if (planes := found[0].planes()) is not None:
         assert isinstance(planes.y, torch.Tensor) != ("deinterlace" in options)
     assert_equal(found, read(path, **options))
-
-
-def assert_equal(found: list[Frame], expected: list[Frame]) -> None:
-    for frame, by_cpu in zip(found, expected, strict=True):
-        assert (frame.seconds, frame.end_seconds, frame.size) == (by_cpu.seconds, by_cpu.end_seconds, by_cpu.size)
-        assert (frame.planes() is None) == (by_cpu.planes() is None)
-    if found[0].planes() is not None:
-        assert_converted_alike(found)
-    assert all(np.array_equal(frame.rgb, by_cpu.rgb) for frame, by_cpu in zip(found, expected, strict=True))
 
 
 @pytest.mark.skipif(not torch.cuda.is_available(), reason="needs an NVIDIA GPU")

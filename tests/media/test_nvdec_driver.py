@@ -23,13 +23,12 @@ import av
 import numpy as np
 import pytest
 import torch
-from test_nvdec import GPU, assert_equal
-from test_segments import COUNT, written
-from test_video import MATRICES, with_matrix
-from test_yuv_planes import read
 from torch.utils.dlpack import from_dlpack
 
+from support.media.encoded_videos import COUNT, MATRICES, with_matrix, written
 from support.media.media_files import gray_frames, write_video
+from support.media.yuv_frames import assert_equal, read
+from support.mocks.simulated_nvdec import GPU
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import functools
 import itertools
 import logging
-import struct
 from collections.abc import Callable, Sequence
 from fractions import Fraction
 from pathlib import Path
@@ -19,74 +18,28 @@ import numpy as np
 import numpy.typing as npt
 import PIL.Image
 import pytest
-from torch import Tensor, nn
 
-from support.media.media_files import gray_frames, make_reproducible, tones, write_audio, write_video
-from video_features import Extractor, Features, MediaError, SettingsError
-from video_features.extraction import Stream
+from support.media.encoded_videos import (
+    COUNT,
+    WRITE,
+    swapped,
+    written,
+)
+from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.models.identity_extractors import TENTH, extracted, extractor, frames, samples
+from video_features import Features, MediaError, SettingsError
 from video_features.extraction.extractor import run_extractors
 from video_features.media import iter_frames, open_source
 from video_features.media.audio.audio_track import AudioFileTrack
 from video_features.media.timeline.segments import Segment
-from video_features.media.timeline.windows import AudioWindow, Window
+from video_features.media.timeline.windows import Window
 from video_features.media.video.video_track import VideoFileTrack
-from video_features.runtimes.devices import Device
-from video_features.settings import ClipSettings, FeatureSettings, FrameSettings
-from video_features.weights import Weights
-
-COUNT = 100  # frames per video, at 25 fps if the rate is constant; most videos have a keyframe every 10 frames
-TENTH = Fraction(1, 10)
-ONE = Window()
-
-
-class Unchanged(nn.Module):
-    def forward(self, batch: Tensor) -> tuple[Tensor, None]:
-        return batch.flatten(1), None
+from video_features.settings import ClipSettings
 
 
 @pytest.fixture(scope="session")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("segments")
-
-
-def extractor(
-    folder: Path, settings: FeatureSettings, *, window: Window = ONE, sound: AudioWindow | None = None
-) -> Extractor:
-    """Return an extractor whose embeddings are its input: pixels (window · H · W · 3), 0 … 255, or audio samples."""
-    weights = folder / "none.pth"
-    weights.touch()
-    stream = Stream(
-        key="given",
-        model="given",
-        weights=Weights(path=weights),
-        build_network=lambda path: Unchanged(),
-        row_shape=(),
-        preprocess=np.array,
-        window=window,
-        collate=np.stack,
-    )
-    made = Extractor(feature="given", settings=settings, streams=[stream], sound=sound)
-    return made.load_on(Device("cpu"))
-
-
-def frames(folder: Path, **settings: Any) -> Extractor:
-    return extractor(folder, FrameSettings(batch_size=16, **settings))
-
-
-def samples(folder: Path, *, hop: Fraction = TENTH, tail: str = "drop") -> Extractor:
-    """Return an extractor whose embeddings are 1600 samples, 0.1 s at 16 kHz."""
-    window = AudioWindow(rate=16_000, frame=Window(1, 1), frames=1600, step_seconds=hop, tail=tail)
-    return extractor(folder, FeatureSettings(batch_size=8), sound=window)
-
-
-def extracted(source: Any, segment: Segment | None, *extractors: Extractor, fps: float | None = None) -> list[Features]:
-    with open_source(source, segment=segment, fps=fps) as opened:
-        assert opened.segment == segment
-        results = run_extractors(opened, extractors)
-    for result in results:
-        if isinstance(result, Exception):
-            raise result
-    return [result for result in results if isinstance(result, Features)]
 
 
 def starts_in(features: Features, segment: Segment) -> npt.NDArray[np.bool_]:
@@ -103,113 +56,6 @@ def assert_is_part(found: Features, whole: Features, segment: Segment) -> int:
     return int(held.sum())
 
 
-def moving(count: int) -> list[npt.NDArray[np.uint8]]:
-    """Return frames of moving noise, with a cut every 37 frames. Motion makes the codec refer to other frames."""
-    noise = np.random.default_rng(0).integers(0, 255, (24, 32, 3), np.uint8).repeat(4, 0).repeat(4, 1)
-    shifted = (np.roll(noise, (2 * k, 3 * k), (0, 1))[:48, :64] for k in range(count))
-    return [255 - rgb if k // 37 % 2 else rgb for k, rgb in enumerate(shifted)]
-
-
-def written(
-    path: Path,
-    *,
-    codec: str = "libx264",
-    options: dict[str, str] | None = None,
-    gop: int = 10,
-    b_frames: int | None = 3,
-    pix_fmt: str = "yuv420p",
-    fps: Fraction = Fraction(25),
-    pts: Callable[[int], int] = lambda k: k,
-    change: Callable[[av.Packet], None] = lambda packet: None,
-    muxing: dict[str, str] | None = None,
-    sound: npt.NDArray[np.int16] | None = None,
-) -> Path:
-    """Write a video of `moving`. `pts(k)` is the time of frame k in ticks of 1/fps. `change` edits every packet."""
-    with av.open(str(path), "w", options=muxing or {}) as container:
-        video: Any = container.add_stream(codec, rate=fps)
-        video.width, video.height, video.pix_fmt = 64, 48, pix_fmt
-        audio: Any = None if sound is None else container.add_stream("aac", rate=48_000, layout="mono")
-        video.codec_context.time_base = video.time_base = 1 / fps
-        given = {} if b_frames is None else {"bf": str(b_frames)}
-        video.codec_context.options = {"g": str(gop), **given, **(options or {})}
-        make_reproducible(video)
-        packets: list[av.Packet] = []
-        for k, rgb in enumerate(moving(COUNT)):
-            frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(rgb), format="rgb24")
-            frame.pts, frame.time_base = pts(k), 1 / fps
-            packets += video.encode(frame)
-        packets += video.encode()
-        for packet in packets:
-            change(packet)
-        if sound is not None:
-            for start in range(0, len(sound), 1024):
-                piece = sound[start : start + 1024].astype(np.float32).reshape(1, -1) / 32768
-                audio_frame = av.AudioFrame.from_ndarray(piece, format="fltp", layout="mono")
-                audio_frame.sample_rate, audio_frame.pts, audio_frame.time_base = 48_000, start, Fraction(1, 48_000)
-                packets += audio.encode(audio_frame)
-            packets += audio.encode()
-            packets.sort(key=lambda packet: (packet.dts or 0) * packet.time_base)
-        for packet in packets:
-            container.mux(packet)
-    return path
-
-
-def shift_back(packet: av.Packet) -> None:
-    """Shift a packet back by seven frames. An edit list then cuts off the first seven frames."""
-    packet.pts, packet.dts = packet.pts - 7, packet.dts - 7
-
-
-def turned(path: Path) -> Path:
-    """Write a video with a rotation of 90 degrees, as phones do."""
-    data = bytearray(written(path).read_bytes())
-    matrix = data.index(b"tkhd") + 4 + 4 + 20 + 16
-    for place, value in zip((0, 4, 12, 16), (0, 1, -1, 0), strict=True):
-        struct.pack_into(">i", data, matrix + place, value << 16)
-    path.write_bytes(data)
-    return path
-
-
-def without_order(packet: av.Packet) -> None:
-    """Set the display time to the decoding time, as happens when an AVI file is remuxed."""
-    packet.pts = packet.dts
-
-
-VARIABLE = [20 * tick for tick in itertools.accumulate(1 + 7 * k * k % 5 for k in range(COUNT))]
-OPEN_GOP = {"x264-params": "open-gop=1:b-adapt=0:scenecut=0"}
-X265 = {"x265-params": "log-level=none:keyint=10:min-keyint=10:open-gop=1:bframes=3:b-adapt=0"}
-X265_RADL = {"x265-params": "log-level=none:keyint=10:min-keyint=10:open-gop=0:radl=2:bframes=3:b-adapt=0"}
-
-WRITE: dict[str, Callable[[Path], Path]] = {
-    "h264.mp4": written,
-    "h264.mkv": written,
-    "open.mp4": functools.partial(written, options=OPEN_GOP),
-    "open.mkv": functools.partial(written, options=OPEN_GOP),
-    "hevc.mp4": functools.partial(written, codec="libx265", b_frames=None, options=X265),
-    "decodable_leading.mp4": functools.partial(written, codec="libx265", b_frames=None, options=X265_RADL),
-    "one_keyframe.mp4": functools.partial(written, gop=1000, options={"x264-params": "scenecut=0"}),
-    "refreshed.mp4": functools.partial(written, b_frames=0, options={"x264-params": "intra-refresh=1"}),
-    "mpeg4.mp4": functools.partial(written, codec="mpeg4", b_frames=2),
-    "mpeg2.mkv": functools.partial(written, codec="mpeg2video", b_frames=2),
-    "vp9.webm": functools.partial(written, codec="libvpx-vp9", b_frames=None),
-    "ffv1.mkv": functools.partial(written, codec="ffv1", b_frames=None, pix_fmt="bgr0"),
-    "prores.mov": functools.partial(written, codec="prores_ks", b_frames=None, pix_fmt="yuv422p10le"),
-    "variable.mp4": functools.partial(written, fps=Fraction(1000), pts=VARIABLE.__getitem__),
-    "variable.mkv": functools.partial(written, fps=Fraction(1000), pts=VARIABLE.__getitem__),
-    "ntsc.mkv": functools.partial(written, fps=Fraction(30000, 1001)),
-    "turned.mp4": turned,
-    "starts_late.mp4": functools.partial(written, pts=lambda k: k + 200),
-    "after_sound.mp4": functools.partial(written, pts=lambda k: k + 13, sound=tones(5, 48_000)),
-    "after_sound.mkv": functools.partial(written, pts=lambda k: k + 13, sound=tones(5, 48_000)),
-    "edit_list.mp4": functools.partial(
-        written, change=shift_back, muxing={"avoid_negative_ts": "disabled", "use_editlist": "1"}
-    ),
-    "fragments.mp4": functools.partial(written, muxing={"movflags": "frag_keyframe+empty_moov"}),
-    "no_index.webm": functools.partial(written, codec="libvpx-vp9", b_frames=None, muxing={"live": "1"}),
-    "wrong_times.mp4": functools.partial(written, change=without_order),
-    "wrong_times_open.mp4": functools.partial(written, change=without_order, options=OPEN_GOP),
-    "h264.ts": written,
-    "mpeg4.avi": functools.partial(written, codec="mpeg4", b_frames=2),
-}
 # Decoded from the beginning: these files have no keyframe in the middle, or implausible timestamps.
 FROM_THE_BEGINNING = {
     "one_keyframe.mp4",
@@ -346,12 +192,6 @@ def test_fixture_videos_have_the_intended_properties(video: Callable[[str], Path
     with av.open(str(video("edit_list.mp4"))) as container:
         discarded = [packet.is_discard for packet in container.demux(video=0)]
     assert discarded[0] and sum(discarded) == 7
-
-
-def swapped(packet: av.Packet) -> None:
-    """Swap the display times of the fourth and fifth frame of every ten frames."""
-    assert packet.pts is not None
-    packet.pts += {3: 1, 4: -1}.get(packet.pts % 10, 0)
 
 
 def test_faulty_timestamps_fall_back_to_a_full_decode(folder: Path, decoded: dict[str, int]) -> None:

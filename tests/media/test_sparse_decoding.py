@@ -16,8 +16,9 @@ from typing import Any
 import av
 import numpy as np
 import pytest
-from test_segments import COUNT, WRITE, extracted, frames, moving, samples, swapped, written
 
+from support.media.encoded_videos import COUNT, WRITE, moving, swapped, written
+from support.models.identity_extractors import extracted, frames, samples
 from video_features import Features, MediaError
 from video_features.extraction.extractor import run_extractors
 from video_features.extraction.pipelines import feature_pipeline

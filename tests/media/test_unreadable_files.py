@@ -9,8 +9,8 @@ from typing import Any
 import PIL.Image
 import pytest
 from click.testing import CliRunner
-from test_video import faststart
 
+from support.media.encoded_videos import faststart
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import OutputError, extract
 from video_features.cli.main import cli

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import http.server
 import itertools
-import struct
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
 from fractions import Fraction
 from functools import partial
 from pathlib import Path
@@ -23,6 +21,7 @@ import PIL.Image
 import pytest
 from av.video.reformatter import Colorspace
 
+from support.media.encoded_videos import MATRICES, faststart, with_matrix
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from support.platforms import is_allowed_name
 from video_features import MediaError
@@ -91,28 +90,6 @@ def test_h264_pixels_match_ffmpeg(bikes: Path) -> None:
             if k % 50 == 0:
                 assert np.array_equal(frames[k].rgb, expected.to_ndarray(format="rgb24"))
     assert len(frames) == 250
-
-
-# {how a player shows the stored frame: the 2×2 part of the display matrix in MP4, rows (a b) and (c d)}
-MATRICES = {
-    "clockwise": ((0, 1, -1, 0), lambda rgb: np.rot90(rgb, -1)),
-    "upside down": ((-1, 0, 0, -1), lambda rgb: np.rot90(rgb, 2)),
-    "anticlockwise": ((0, -1, 1, 0), lambda rgb: np.rot90(rgb, 1)),
-    "mirrored": ((-1, 0, 0, 1), lambda rgb: rgb[:, ::-1]),
-    "flipped": ((1, 0, 0, -1), lambda rgb: rgb[::-1]),
-    "transposed": ((0, 1, 1, 0), lambda rgb: np.swapaxes(rgb, 0, 1)),
-}
-
-
-def with_matrix(plain: Path, turned: Path, numbers: tuple[int, ...]) -> Path:
-    """Write a copy of an MP4 with a display matrix: the numbers a, b, c and d."""
-    data = bytearray(plain.read_bytes())
-    # tkhd: version and flags, times, ID and duration, then 16 other bytes, then the matrix in 16.16 fixed point.
-    matrix = data.index(b"tkhd") + 4 + 4 + 20 + 16
-    for place, value in zip((0, 4, 12, 16), numbers, strict=True):
-        struct.pack_into(">i", data, matrix + place, value << 16)
-    turned.write_bytes(data)
-    return turned
 
 
 @pytest.mark.parametrize("name", MATRICES)
@@ -308,21 +285,6 @@ def test_frames_are_counted_without_a_duration(tmp_path: Path) -> None:
         assert source.video.end_seconds is None
         assert source.video.frame_count() == 30
         assert len(list(iter_frames(source))) == 30
-
-
-def faststart(source: Path, target: Path) -> Path:
-    """Copy the packets and put the header first, so that a truncated file still opens."""
-    with av.open(str(source)) as read, av.open(str(target), "w", options={"movflags": "faststart"}) as written:
-        stream = read.streams.video[0]
-        copy = written.add_stream_from_template(stream)
-        for packet in packets(read.demux(stream)):
-            packet.stream = copy
-            written.mux(packet)
-    return target
-
-
-def packets(demuxed: Iterator[av.Packet]) -> Iterator[av.Packet]:
-    return (packet for packet in demuxed if packet.dts is not None)
 
 
 def test_a_file_cut_in_the_middle_is_truncated(tmp_path: Path, bikes: Path) -> None:

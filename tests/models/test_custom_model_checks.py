@@ -9,18 +9,31 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-import test_custom_models as custom
 import torch
-from test_custom_models import COLOR, CPU, FRAMES, MEANS, PIXELS, assert_close, embed, make_module, run_cell, save
 from torch import nn
 from torchvision.transforms import v2
 
 from support.media.media_files import gray_frames, write_audio, write_video
+from support.models.custom_project import (
+    COLOR,
+    CPU,
+    FRAMES,
+    MEANS,
+    OPTIONS,
+    PIXELS,
+    assert_close,
+    embed,
+    make_module,
+    project,
+    run_cell,
+    save,
+)
+from support.running import run_cli
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 
 pytestmark = pytest.mark.slow
 
-project = custom.project
+__all__ = ["project"]
 
 BRIGHTEST = FRAMES.reshape(8, -1, 3).argmax(1)
 APPLY = """
@@ -83,7 +96,7 @@ def test_first_clip_and_padded_audio():
 
 
 def test_file_gets_normalize_unless_it_has_its_own():
-    assert custom.run_cli("extract", "color.py", "frames", *custom.OPTIONS, "--normalize").exit_code == 0
+    assert run_cli("extract", "color.py", "frames", *OPTIONS, "--normalize").exit_code == 0
     assert_close(load_features("out", video="frames").embeddings, MEANS / np.linalg.norm(MEANS, axis=1, keepdims=True))
     own = "    class Settings(FrameSettings):\n        normalize: bool = setting(False, 'Of the pixels.')\n"
     Path("color.py").write_text("from video_features.settings import FrameSettings, setting" + COLOR + own)

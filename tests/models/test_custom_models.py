@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
-import PIL.Image
 import pytest
 import torch
 from torch import nn
@@ -18,78 +17,33 @@ from torchvision.models.video import R3D_18_Weights
 from torchvision.transforms import v2
 
 from support.media.media_files import write_audio
+from support.models.custom_project import (
+    COLOR,
+    CPU,
+    FRAMES,
+    MEANS,
+    OPTIONS,
+    PIXELS,
+    assert_close,
+    embed,
+    make_module,
+    project,
+    run_cell,
+    save,
+)
 from support.running import run_cli
 from video_features import SettingsError, extract, load, load_features, plan, status
 from video_features.cli import reference
 
-FRAMES = np.random.default_rng(0).integers(0, 256, (8, 16, 16, 3), np.uint8)
-PIXELS = torch.tensor(FRAMES).permute(0, 3, 1, 2)
-MEANS = FRAMES.mean((1, 2)) / 255
-CPU = {"device": "cpu", "runtime": "torch"}
-OPTIONS = ["--source-fps", "4", "--device", "cpu", "--runtime", "torch", "-o", "out"]
-COLOR = """
-from pathlib import Path
+__all__ = ["project"]
 
-from video_features.extraction import ImageTransform
-from video_features.models.base import FrameModel
-from video_features.weights import Weights
-
-class Color(FrameModel):
-    name = "color"
-    transform = ImageTransform(resize=(16,), crop=(16, 16))
-    weights = Weights(path=Path("color.pth").absolute())
-
-    def build_model(self, checkpoint):
-        from torch import nn
-        return nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
-"""
 LEAVES_A_TRACE = COLOR + "Path('was_run').touch()\n"
-
-
-@pytest.fixture(autouse=True)
-def project(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", sys.path.copy())
-    Path("color.py").write_text(COLOR)
-    Path("color.pth").write_text("unused")
-    Path("frames").mkdir()
-    for index, frame in enumerate(FRAMES):
-        PIL.Image.fromarray(frame).save(f"frames/{index}.png")
-    yield
-    for name in ("color_net", "color_net.pool"):
-        sys.modules.pop(name, None)
-
-
-def embed(model, **settings):
-    return load(model, **CPU | settings).extract(FRAMES, source_fps=4).embeddings
-
-
-def save(model, **settings):
-    (outcome,) = extract("frames", model, source_fps=4, output="out", **CPU | settings)
-    return outcome
 
 
 def test_status_counts_the_outputs_of_a_module_as_done():
     save(nn.Sequential(nn.Conv2d(3, 2, 16), nn.Flatten()))
     (report,) = status("out")
     assert (report.done, report.conflicting, report.notes) == (1, {}, [])
-
-
-def assert_close(actual, expected):
-    expected = expected.detach().numpy() if isinstance(expected, torch.Tensor) else expected
-    np.testing.assert_allclose(actual, expected, atol=1e-5)
-
-
-def run_cell(source):
-    """Run code as a notebook does, in a `__main__` from which no other process can import it."""
-    namespace = {"__name__": "__main__"}
-    exec(source, namespace)
-    return namespace
-
-
-def make_module():
-    torch.manual_seed(0)
-    return nn.Sequential(nn.Conv2d(3, 4, 3), nn.BatchNorm2d(4), nn.Dropout(), nn.AdaptiveAvgPool2d(1), nn.Flatten())
 
 
 def test_file_is_extracted_and_resumed_until_it_is_edited():

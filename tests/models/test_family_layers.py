@@ -4,23 +4,21 @@ import wave
 
 import numpy as np
 import pytest
-import test_hf_audio
-import test_hf_image
-import test_hf_video
 import timm
 import torch
 import transformers
 from click.testing import CliRunner
 from PIL import Image
-from test_real_weights import load_published
 from torch import nn
 
+from support.models import tiny_hf_audio, tiny_hf_image, tiny_hf_video
+from support.models.hub_models import load_published
 from video_features import SettingsError, embed_text, load
 from video_features.cli.main import cli
 
-pytestmark = [pytest.mark.slow, test_hf_audio.IGNORE_EMPTY_MEL_FILTER]
+pytestmark = [pytest.mark.slow, tiny_hf_audio.IGNORE_EMPTY_MEL_FILTER]
 
-hf_video, hf_image, hf_audio = test_hf_video.checkpoint, test_hf_image.checkpoint, test_hf_audio.checkpoint
+hf_video, hf_image, hf_audio = tiny_hf_video.checkpoint, tiny_hf_image.checkpoint, tiny_hf_audio.checkpoint
 FRAMES = np.random.default_rng(0).integers(0, 256, (64, 32, 32, 3), np.uint8)
 
 
@@ -51,7 +49,7 @@ def name_block(model, index):
 def test_image_transformers(name, hf_image, runtime):
     folder = hf_image(name)
     model = transformers.AutoModel.from_pretrained(folder)
-    states = model(test_hf_image.pixels(folder, FRAMES[:2]), output_hidden_states=True).hidden_states
+    states = model(tiny_hf_image.pixels(folder, FRAMES[:2]), output_hidden_states=True).hidden_states
     grids = torch.stack([states[2], states[1]], dim=1)[:, :, -16:].unflatten(2, (4, 4))
     settings = {"model": str(folder), "runtime": runtime}
     features = compute("hf_image", 2, layers=[2, 1], pool="tokens", **settings)

@@ -22,10 +22,10 @@ from torch.nn.functional import adaptive_avg_pool3d, avg_pool2d
 from torchvision.models.optical_flow import RAFT, raft_large, raft_small
 from torchvision.utils import flow_to_image
 
-from conftest import Means
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
 from support.models.light_flow import LightFlow
+from support.models.light_video_model import Means
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, MediaError, OutputError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import subprocess
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -19,77 +18,17 @@ from safetensors.torch import load_file, save_file
 from plugins import command
 from support.media.media_files import gray_frames, tones, write_audio
 from support.models.pooling import check_pooled_norm
-from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2, small_wavlm
+from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2
+from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, MODELS, checkpoint, clap
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.media.containers.media_file import MediaFile
 from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
+__all__ = ["checkpoint"]
+
 transformers = pytest.importorskip("transformers")
 
-# transformers warns about the default spectrogram of its own AST.
-IGNORE_EMPTY_MEL_FILTER = pytest.mark.filterwarnings("ignore:At least one mel filter has all zero values:UserWarning")
 pytestmark = [pytest.mark.slow, IGNORE_EMPTY_MEL_FILTER]
-TEXT = {**SMALL, "vocab_size": 50, "max_position_embeddings": 20, "projection_dim": 16}
-
-
-def clap() -> Any:
-    audio = transformers.ClapAudioConfig(
-        patch_embeds_hidden_size=8,
-        depths=[1, 1, 1, 1],
-        num_attention_heads=[2, 2, 2, 2],
-        hidden_size=64,
-        num_mel_bins=64,
-        projection_dim=16,
-        num_classes=2,
-    )
-    return transformers.ClapConfig(text_config=TEXT, audio_config=audio.to_dict(), projection_dim=16)
-
-
-# {name: (model class, config, feature extractor)}
-MODELS: dict[str, tuple[str, Callable[[], Any], Callable[[], Any]]] = {
-    "clap": ("ClapModel", clap, lambda: transformers.ClapFeatureExtractor(truncation="rand_trunc")),
-    "ast": (
-        "ASTForAudioClassification",
-        lambda: transformers.ASTConfig(num_labels=5, **SMALL),
-        lambda: transformers.ASTFeatureExtractor(),
-    ),
-    "wavlm": (
-        "WavLMModel",
-        small_wavlm,
-        lambda: transformers.Wav2Vec2FeatureExtractor(do_normalize=False),
-    ),
-    "hubert": (
-        "HubertModel",
-        lambda: transformers.HubertConfig(feat_extract_norm="layer", do_stable_layer_norm=True, **WAVEFORM),
-        lambda: transformers.Wav2Vec2FeatureExtractor(),
-    ),
-    "wav2vec2": (
-        "Wav2Vec2ForPreTraining",
-        lambda: transformers.Wav2Vec2Config(
-            codevector_dim=8, proj_codevector_dim=8, num_codevectors_per_group=4, **WAVEFORM
-        ),
-        lambda: transformers.Wav2Vec2FeatureExtractor(),
-    ),
-    "whisper": (
-        "WhisperForConditionalGeneration",
-        lambda: transformers.WhisperConfig(
-            d_model=24,
-            encoder_layers=2,
-            decoder_layers=1,
-            encoder_attention_heads=2,
-            decoder_attention_heads=2,
-            encoder_ffn_dim=32,
-            decoder_ffn_dim=32,
-            vocab_size=50,
-            pad_token_id=0,
-            bos_token_id=1,
-            eos_token_id=2,
-            decoder_start_token_id=1,
-            max_target_positions=8,
-        ),
-        lambda: transformers.WhisperFeatureExtractor(),
-    ),
-}
 
 
 WAVEFORMS = ("wavlm", "hubert", "wav2vec2")
@@ -124,18 +63,6 @@ def test_missing_processor_config_is_named(checkpoint: Callable[[str], Path], tm
     (folder / "preprocessor_config.json").unlink()
     with pytest.raises(WeightsError, match=r"copy: has none of .*preprocessor_config\.json, which define the"):
         load("hf_audio", model=str(folder), device="cpu")
-
-
-@pytest.fixture(scope="session")
-def checkpoint(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """The folder of a tiny random checkpoint."""
-
-    @cache
-    def make(name: str) -> Path:
-        model_class, config, processor = MODELS[name]
-        return save_random(tmp_path_factory.mktemp(name), getattr(transformers, model_class)(config()), processor())
-
-    return make
 
 
 def library_features(folder: Path, name: str, samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:

@@ -6,7 +6,6 @@ import hashlib
 import json
 import shutil
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +19,8 @@ from safetensors.torch import load_file, save_file
 from support.media.media_files import write_video
 from support.mocks.servers import Request, serving
 from support.models.pooling import check_pooled_norm
-from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2
+from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.models.tiny_hf_video import CROP, IMAGENET, MODELS, MODELS_WITH_TEXT, checkpoint
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
 from video_features.extraction.inference.fast_mode import FP16_MODELS
@@ -28,95 +28,12 @@ from video_features.models import hf_video
 from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
 from video_features.models.loading import build_extractor
 
+__all__ = ["checkpoint"]
+
 transformers = pytest.importorskip("transformers")
 
 pytestmark = pytest.mark.slow
-IMAGENET = {"image_mean": [0.485, 0.456, 0.406], "image_std": [0.229, 0.224, 0.225]}
-CROP = {"size": {"shortest_edge": 36}, "crop_size": {"height": 32, "width": 32}}
-# {name: (model class, config, processor, frames per time step)}
-MODELS: dict[str, tuple[str, Any, Any, int]] = {
-    "vjepa2": (
-        "VJEPA2Model",
-        small_vjepa2,
-        lambda: transformers.VJEPA2VideoProcessor(crop_size=32),
-        2,
-    ),
-    "videomae": (
-        "VideoMAEForPreTraining",
-        lambda: transformers.VideoMAEConfig(
-            image_size=32, num_frames=8, **SMALL, **{f"decoder_{name}": value for name, value in SMALL.items()}
-        ),
-        lambda: transformers.VideoMAEVideoProcessor(**CROP, **IMAGENET),
-        2,
-    ),
-    "videomae_classifier": (
-        "VideoMAEForVideoClassification",
-        lambda: transformers.VideoMAEConfig(image_size=32, num_frames=8, num_labels=5, **SMALL),
-        lambda: transformers.VideoMAEVideoProcessor(**CROP, **IMAGENET),
-        2,
-    ),
-    "timesformer": (
-        "TimesformerForVideoClassification",
-        lambda: transformers.TimesformerConfig(image_size=32, num_frames=8, num_labels=5, **SMALL),
-        lambda: transformers.VideoMAEVideoProcessor(**CROP, **IMAGENET),
-        1,
-    ),
-    "vivit": (
-        "VivitForVideoClassification",
-        lambda: transformers.VivitConfig(image_size=32, num_frames=8, num_labels=5, **SMALL),
-        lambda: transformers.VivitVideoProcessor(**CROP),
-        2,
-    ),
-}
-TEXT = {**SMALL, "vocab_size": 30, "max_position_embeddings": 20}
-# Models whose clip embeddings are aligned with text.
-MODELS_WITH_TEXT: dict[str, tuple[str, Any, Any]] = {
-    "xclip": (
-        "XCLIPModel",
-        lambda: transformers.XCLIPConfig(
-            text_config={**TEXT, "bos_token_id": 1, "eos_token_id": 2},
-            vision_config={
-                **SMALL,
-                "image_size": 32,
-                "patch_size": 16,
-                "num_frames": 8,
-                "mit_hidden_size": 16,
-                "mit_intermediate_size": 32,
-                "mit_num_attention_heads": 2,
-            },
-            projection_dim=16,
-        ),
-        lambda: transformers.VideoMAEImageProcessor(**CROP),
-    ),
-    "videoprism": (
-        "VideoPrismClipModel",
-        lambda: transformers.VideoPrismConfig(
-            text_config={**TEXT, "max_position_embeddings": 64},
-            vision_config={
-                **{name: value for name, value in SMALL.items() if name != "num_hidden_layers"},
-                "image_size": 36,
-                "num_frames": 8,
-                "num_spatial_layers": 1,
-                "num_temporal_layers": 1,
-                "num_auxiliary_layers": 1,
-            },
-        ),
-        lambda: transformers.LlavaOnevisionVideoProcessor(size={"height": 36, "width": 36}, do_normalize=False),
-    ),
-}
 FRAMES = 20
-
-
-@pytest.fixture(scope="session")
-def checkpoint(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """The folder of a tiny random checkpoint."""
-
-    @cache
-    def make(name: str) -> Path:
-        model_class, config, processor, *_ = {**MODELS, **MODELS_WITH_TEXT}[name]
-        return save_random(tmp_path_factory.mktemp(name), getattr(transformers, model_class)(config()), processor())
-
-    return make
 
 
 @pytest.fixture(scope="module")

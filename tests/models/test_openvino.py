@@ -6,25 +6,24 @@ test_shots.py the published TransNetV2, and cli/test_doctor.py timm's EfficientN
 
 import numpy as np
 import pytest
-import test_simulated_cuda as every_family
 import torch
 
-from support.models import synthetic_weights
+from support.models import family_extractors, synthetic_weights, tiny_embeddinggemma, tiny_pe_av
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
 
 pytestmark = pytest.mark.slow
 
-extractor, pe_av, embeddinggemma = every_family.extractor, every_family.pe_av, every_family.embeddinggemma
+extractor, pe_av, embeddinggemma = family_extractors.extractor, tiny_pe_av.checkpoint, tiny_embeddinggemma.checkpoint
 # test_warm_runs.py converts these towers too, as parts of `modality=both`.
 CONVERTED_ELSEWHERE = [("pe_av", "both"), ("embeddinggemma", "audio")]
 CONVERTED_FOR_PARITY = ("i3d", "pwc", "r21d", "raft", "resnet", "s3d")
 IN_CI = ("embeddinggemma", "i3d_resnet50", "videomae_v2")
 CASES = [
     pytest.param((feature, settings, checkpoints), marks=() if feature in IN_CI else pytest.mark.sweep)
-    for feature, settings, checkpoints in every_family.CASES
-    if feature not in (*every_family.RANDOM, "shots", "timm")
+    for feature, settings, checkpoints in family_extractors.CASES
+    if feature not in (*family_extractors.RANDOM, "shots", "timm")
     and (feature, settings.get("modality")) not in CONVERTED_ELSEWHERE
     and (feature not in CONVERTED_FOR_PARITY or settings.get("finetuned_on") == "raft_small")
 ]
@@ -47,11 +46,11 @@ def noise_like(item, rng):
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
-@pytest.mark.parametrize("extractor", CASES, ids=every_family.name_case, indirect=True)
+@pytest.mark.parametrize("extractor", CASES, ids=family_extractors.name_case, indirect=True)
 def test_conversion(extractor, runtime, request, caplog):
     """The runtime compares each conversion with PyTorch, and falls back if they differ."""
     rng = np.random.default_rng(0)
-    items = [noise_like(every_family.make_input(extractor), rng) for _ in range(2)]
+    items = [noise_like(family_extractors.make_input(extractor), rng) for _ in range(2)]
     for stream in extractor.all_streams():
         model = with_synthetic_weights(stream.run.runtime.model)
         spec = ModelSpec(stream.model, lambda model=model: model, f"{request.node.name} {stream.key}")

@@ -16,22 +16,14 @@ import torch
 import transformers
 
 from support.media.media_files import tones, write_audio
-from video_features import WeightsError, embed_text, load
+from support.models.hub_models import load_published
+from video_features import embed_text
 
 pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 on_openvino = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 
 SIGLIP = "google/siglip-base-patch16-224"
 TEXTS = ("a man in a car", "an elephant", "a cartoon rabbit")
-
-
-def load_published(feature, model_name, **settings):
-    try:
-        return load(feature, model=model_name, device="cpu", **settings)
-    except WeightsError as error:
-        if "could not be downloaded" not in str(error):
-            raise
-        pytest.skip(str(error))
 
 
 def cached_folder(repository):

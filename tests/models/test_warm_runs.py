@@ -11,16 +11,12 @@ from typing import Any
 
 import numpy as np
 import pytest
-import test_embeddinggemma
-import test_hf_audio
-import test_hf_image
-import test_hf_video
-import test_pe_av
 import timm
 import torch
 
 from golden.make_recipes import small_clip
 from support.media.media_files import tones, write_audio
+from support.models import tiny_embeddinggemma, tiny_hf_audio, tiny_hf_image, tiny_hf_video, tiny_pe_av
 from support.models.random_checkpoints import save_random, save_tokenizer
 from video_features import embed_text, load, load_features
 from video_features.analysis.search.text_embeddings import TextEmbedder
@@ -32,22 +28,22 @@ transformers = pytest.importorskip("transformers")
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.parametrize("runtime", ["openvino"], indirect=True),
-    test_hf_audio.IGNORE_EMPTY_MEL_FILTER,
+    tiny_hf_audio.IGNORE_EMPTY_MEL_FILTER,
 ]
 
 LIBRARIES = ("torch", "torchvision", "transformers", "timm", "open_clip")
 TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {
     "hf_image": {
-        **test_hf_image.MODELS,
+        **tiny_hf_image.MODELS,
         "swin": (
             "SwinModel",
             lambda: transformers.SwinConfig(image_size=32, embed_dim=8, depths=[2, 1], num_heads=[1, 2], window_size=4),
-            lambda: transformers.ViTImageProcessor(size=test_hf_image.SIZE, resample=3),
+            lambda: transformers.ViTImageProcessor(size=tiny_hf_image.SIZE, resample=3),
         ),
         "beit": (
             "BeitModel",
-            lambda: transformers.BeitConfig(use_relative_position_bias=True, **test_hf_image.VISION),
-            lambda: transformers.BeitImageProcessor(size=test_hf_image.SIZE),
+            lambda: transformers.BeitConfig(use_relative_position_bias=True, **tiny_hf_image.VISION),
+            lambda: transformers.BeitImageProcessor(size=tiny_hf_image.SIZE),
         ),
         "convnext": (
             "ConvNextModel",
@@ -57,14 +53,14 @@ TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {
         "clip": (
             "CLIPModel",
             lambda: transformers.CLIPConfig(
-                text_config={**test_hf_image.TEXT, "bos_token_id": 1, "eos_token_id": 8},
-                vision_config=test_hf_image.VISION,
+                text_config={**tiny_hf_image.TEXT, "bos_token_id": 1, "eos_token_id": 8},
+                vision_config=tiny_hf_image.VISION,
             ),
-            lambda: transformers.CLIPImageProcessor(size={"shortest_edge": 32}, crop_size=test_hf_image.SIZE),
+            lambda: transformers.CLIPImageProcessor(size={"shortest_edge": 32}, crop_size=tiny_hf_image.SIZE),
         ),
     },
-    "hf_video": {**test_hf_video.MODELS, **test_hf_video.MODELS_WITH_TEXT},
-    "hf_audio": test_hf_audio.MODELS,
+    "hf_video": {**tiny_hf_video.MODELS, **tiny_hf_video.MODELS_WITH_TEXT},
+    "hf_audio": tiny_hf_audio.MODELS,
 }
 ARCHITECTURES = [
     *((feature, name) for feature, models in TRANSFORMERS_MODELS.items() for name in models),
@@ -85,11 +81,11 @@ def save_checkpoint(feature: str, name: str, folder: Path) -> dict[str, Any]:
         return {"model_name": name, "weights": folder / "model.pth"}
     settings: dict[str, Any] = {"model_name": str(folder)}
     if feature == "embeddinggemma":
-        test_embeddinggemma.save_embeddinggemma(folder)
+        tiny_embeddinggemma.save_embeddinggemma(folder)
         return settings | {"modality": name, "stack_size": 4, "extraction_fps": 25}
     if feature == "pe_av":
-        processor = transformers.PeVideoVideoProcessor(do_resize=True, size=test_pe_av.SIZE, do_rescale=True)
-        model = transformers.PeAudioVideoModel(test_pe_av.tiny_pe_av())
+        processor = transformers.PeVideoVideoProcessor(do_resize=True, size=tiny_pe_av.SIZE, do_rescale=True)
+        model = transformers.PeAudioVideoModel(tiny_pe_av.make_config())
         save_random(folder, model, processor, transformers.PeAudioFeatureExtractor())
         settings |= {"stack_size": 4, "extraction_fps": 25}
     else:
@@ -169,8 +165,8 @@ def test_warm_run_needs_no_cached_metadata(
 
 
 def test_long_texts_are_not_cut_short(tmp_path: Path) -> None:
-    text_config = {**test_hf_audio.TEXT, "max_position_embeddings": 122, "pad_token_id": 0}
-    config = transformers.ClapConfig(text_config=text_config, audio_config=test_hf_audio.clap().audio_config.to_dict())
+    text_config = {**tiny_hf_audio.TEXT, "max_position_embeddings": 122, "pad_token_id": 0}
+    config = transformers.ClapConfig(text_config=text_config, audio_config=tiny_hf_audio.clap().audio_config.to_dict())
     folder = save_random(tmp_path, model := transformers.ClapModel(config).eval(), transformers.ClapFeatureExtractor())
     save_tokenizer(folder)
     texts = ["rain", "rain " * 90 + "dog " * 20, "a dog"]

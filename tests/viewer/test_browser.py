@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
-from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,19 +13,22 @@ import numpy as np
 import pytest
 
 from plugins.dictation import MARKUP, SILENCE, dictate
+from support.chromium import (
+    SIZES,
+    browser,
+    needs_chromium,
+    open_page,
+    playwright,
+    wait_for,
+)
 from support.media.media_files import write_audio
 from support.media.transcripts import dictation
 from support.outputs.viewer_run import HOSTILE, address, run, serving, text_encoder, write_features
-from support.waiting import wait_until
 from video_features import convert, extract, read_list
 from video_features.viewer.static_export import export_viewer
 
-__all__ = ["address", "dictation", "run", "text_encoder"]
-playwright = pytest.importorskip("playwright.sync_api")
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")]
-SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "height": 800}}
-HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
+__all__ = ["address", "browser", "dictation", "open_page", "run", "text_encoder"]
+pytestmark = [pytest.mark.slow, needs_chromium]
 AXE = Path(pytest.importorskip("axe_core_python").__file__).parent / "axe.min.js"
 POSITIONS = "() => [...document.querySelectorAll('video')].map(video => video.currentTime)"
 READ_CUES = """text => new Promise((resolve, reject) => {
@@ -38,45 +39,6 @@ READ_CUES = """text => new Promise((resolve, reject) => {
     element.src = URL.createObjectURL(new Blob([text], { type: "text/vtt" }));
     element.track.mode = "hidden";
 })"""
-TIMEOUT_SECONDS = 120
-playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
-
-
-def wait_for(page: Any, holds: Callable[[], object]) -> None:
-    """Wait for what Playwright has no event for; its `wait_for_function` needs `eval`, which the page forbids."""
-    wait_until(holds, lambda: page.wait_for_timeout(20))
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Any]:
-    is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
-    with playwright.sync_playwright() as started:
-        arguments = ["--no-sandbox"] if is_root else []
-        browser = started.chromium.launch(executable_path=CHROMIUM, args=arguments)
-        yield browser
-        browser.close()
-
-
-@pytest.fixture
-def open_page(browser: Any, address: str) -> Iterator[Any]:
-    """Open the viewer. On teardown, check that there were no browser errors and no external requests."""
-    problems: list[str] = []
-
-    def opened(path: str = "", size: str = "desktop", scheme: str = "light", **options: Any) -> Any:
-        context = browser.new_context(viewport=SIZES[size], color_scheme=scheme, accept_downloads=True, **options)
-        page = context.new_page()
-        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
-        page.on("console", lambda message: problems.append(message.text) if message.type == "error" else None)
-        page.on("pageerror", lambda error: problems.append(str(error)))
-        page.on("dialog", lambda dialog: problems.append(f"a name was executed: {dialog.message}"))
-        page.on("request", lambda request: problems.extend(url for url in [request.url] if not url.startswith(HERE)))
-        page.goto(path if "://" in path else address + path)
-        return page
-
-    yield opened
-    for context in browser.contexts:
-        context.close()
-    assert problems == []
 
 
 def test_duplicates_play_side_by_side(open_page: Any, run: Path, tmp_path: Path) -> None:

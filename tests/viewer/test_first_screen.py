@@ -9,11 +9,12 @@ from typing import Any
 import numpy as np
 import pytest
 from PIL import Image
-from test_browser import browser, open_page, playwright, pytestmark
 
+from support.chromium import browser, needs_chromium, open_page, playwright
 from support.outputs.viewer_run import address, fetch, run, serving, text_encoder, write_features
 
-__all__ = ["address", "browser", "open_page", "pytestmark", "run", "text_encoder"]
+__all__ = ["address", "browser", "open_page", "run", "text_encoder"]
+pytestmark = [pytest.mark.slow, needs_chromium]
 
 
 def test_videos_are_beside_the_map_and_scrub_on_hover(open_page: Any) -> None:

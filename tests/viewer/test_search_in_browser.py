@@ -13,14 +13,15 @@ from typing import Any
 import av
 import numpy as np
 import pytest
-from test_browser import browser, open_page, playwright, pytestmark, wait_for
 
+from support.chromium import browser, needs_chromium, open_page, playwright, wait_for
 from support.media.media_files import write_video
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder, write_features
 from video_features import read_segment_table, search
 
-__all__ = ["address", "browser", "open_page", "pytestmark", "run", "text_encoder"]
+__all__ = ["address", "browser", "open_page", "run", "text_encoder"]
+pytestmark = [pytest.mark.slow, needs_chromium]
 MARKUP = "<img src=x onerror=alert(1)>"
 SEARCH = "#/search?feature=clip%20ViT-B_32&text=0"
 READ_COLUMN = """(canvas, share) => {

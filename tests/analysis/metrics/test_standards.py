@@ -19,10 +19,10 @@ import numpy.typing as npt
 import pytest
 import torch
 
-from conftest import Means
 from support.media.media_files import write_video
 from support.models import synthetic_weights
 from support.models.checkpoint_files import write_torchscript
+from support.models.light_video_model import Means
 from support.models.published_forms import CheckpointFactory
 from support.outputs import standard_sets as sets
 from video_features import SettingsError, Video, WeightsError, compare, extract, iter_features, load, plan

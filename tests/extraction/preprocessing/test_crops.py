@@ -14,9 +14,9 @@ import torch
 from torchvision import transforms
 from torchvision.models import resnet18
 
-from conftest import Means
 from support.media.media_files import write_video
 from support.models import synthetic_weights
+from support.models.light_video_model import Means
 from video_features import SettingsError, load, plan
 from video_features.extraction import WithHead, take_crops
 from video_features.extraction.preprocessing.array_ops import center_offset

@@ -7,6 +7,8 @@ from typing import Any
 
 import av
 
+GPU = 3  # the index of the device that the tests ask for
+
 
 class FakeGpuFrame:
     """An NV12 frame that claims to be on a GPU."""

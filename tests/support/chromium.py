@@ -1,0 +1,57 @@
+"""Opens the viewer in Chromium, if it is installed (`apt install chromium`)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from support.waiting import wait_until
+
+playwright = pytest.importorskip("playwright.sync_api")
+CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
+needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
+SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "height": 800}}
+HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
+TIMEOUT_SECONDS = 120
+playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+
+
+def wait_for(page: Any, holds: Callable[[], object]) -> None:
+    """Wait for what Playwright has no event for; its `wait_for_function` needs `eval`, which the page forbids."""
+    wait_until(holds, lambda: page.wait_for_timeout(20))
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
+    with playwright.sync_playwright() as started:
+        arguments = ["--no-sandbox"] if is_root else []
+        browser = started.chromium.launch(executable_path=CHROMIUM, args=arguments)
+        yield browser
+        browser.close()
+
+
+@pytest.fixture
+def open_page(browser: Any, address: str) -> Iterator[Any]:
+    """Open the viewer. On teardown, check that there were no browser errors and no external requests."""
+    problems: list[str] = []
+
+    def opened(path: str = "", size: str = "desktop", scheme: str = "light", **options: Any) -> Any:
+        context = browser.new_context(viewport=SIZES[size], color_scheme=scheme, accept_downloads=True, **options)
+        page = context.new_page()
+        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        page.on("console", lambda message: problems.append(message.text) if message.type == "error" else None)
+        page.on("pageerror", lambda error: problems.append(str(error)))
+        page.on("dialog", lambda dialog: problems.append(f"a name was executed: {dialog.message}"))
+        page.on("request", lambda request: problems.extend(url for url in [request.url] if not url.startswith(HERE)))
+        page.goto(path if "://" in path else address + path)
+        return page
+
+    yield opened
+    for context in browser.contexts:
+        context.close()
+    assert not problems, problems
