@@ -23,6 +23,7 @@ from sklearn.preprocessing import StandardScaler
 
 from support.media.media_files import write_video
 from support.outputs.viewer_run import write_features
+from support.warning_lists import assert_warnings
 from video_features import (
     OutputError,
     SegmentRow,
@@ -384,7 +385,8 @@ def test_split_folders_train_on_one_and_evaluate_on_the_other(held_out):
     assert (result.classifier.classes, result.folds) == (["a", "b", "c"], {})
     assert (result.num_held_out, result.num_predicted) == (12, 1)
     again = classify("out", "data/", classifier="c.safetensors")
-    assert again.evaluations == result.evaluations and "trained on" not in " ".join(again.warnings)
+    assert again.evaluations == result.evaluations
+    assert_warnings(again.warnings, "no longer in a class folder")  # the videos were never written
 
 
 def test_test_folder_is_never_trained_on_silently():

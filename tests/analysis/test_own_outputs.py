@@ -7,6 +7,7 @@ import pytest
 
 import video_features as vf
 from support.models.fixed_results import extract_results, timed
+from support.warning_lists import assert_warnings, get_warnings
 from video_features.analysis.search.folder_items import FolderItems
 from video_features.analysis.search.search_index import IndexEntry, IndexSnapshot
 from video_features.storage.caches.index_cache import IndexCache
@@ -69,8 +70,8 @@ def test_compare_skips_nan(folder, tmp_path, caplog):
     vf.compare(folder, metrics="consistency", output=tmp_path / "summary.npz")
     with np.load(tmp_path / "summary.npz") as summary:
         np.testing.assert_allclose(summary["count"] @ summary["mean"], [2.6, 0.8], rtol=1e-6)
-    assert "skipped 2 time steps with NaN in embedding, in 2 videos" in caplog.text
-    assert "declares no weights" in caplog.text and "no metadata" not in caplog.text
+    skipped = "skipped 2 time steps with NaN in embedding, in 2 videos"
+    assert_warnings(get_warnings(caplog), "declares no weights", "using embedding", skipped)
 
 
 def test_duplicates_keeps_a_video_that_was_not_measured(folder, caplog):

@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, write_video
+from support.warning_lists import get_warnings
 from video_features import Features, SettingsError
 from video_features._utils.hints import KeyValueArguments, render
 from video_features._utils.logs import get_record_message
@@ -93,7 +94,7 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
 @pytest.mark.parametrize("value", ["-1", "0-3"])
 def test_advice_for_unclear_device_ids_names_no_gpu(value, caplog):
     dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", f"device_ids={value}"]))
-    assert "device_ids is ignored" in caplog.text and "cuda:" not in caplog.text
+    assert get_warnings(caplog) == ["device_ids is ignored; to choose GPUs, replace it with devices"]
 
 
 def test_advice_for_a_timm_folder_has_the_syntax_of_the_command(tmp_path):

@@ -13,6 +13,7 @@ import pytest
 
 from support.media.cut_files import H264, cut_one, probe, read_audio
 from support.media.ffmpeg_cli import ffmpeg
+from support.warning_lists import get_warnings
 
 pytestmark = pytest.mark.slow
 
@@ -155,7 +156,7 @@ def test_resized_fields_cause_a_warning_unless_deinterlaced(tmp_path: Path, capl
     assert read_field_orders(clip) == {"none"}
     assert np.array_equal(displayed(clip), displayed(source, "yadif,trim=start_frame=5"))
     cut_one(source, tmp_path / "small", size=32, deinterlace=True)
-    assert "interlaced" not in caplog.text.replace(str(tmp_path), "")
+    assert get_warnings(caplog) == []
     assert read_field_orders(cut_one(source, tmp_path / "combed", size=32)) == {"none"}
     assert "deinterlace=True" in caplog.text
 
@@ -169,7 +170,7 @@ def test_a_copy_keeps_the_alpha_of_webm(decoder: str, tmp_path: Path, caplog: py
     clip = cut_one(source, tmp_path / "copies", 0.2, copy=True)
     expected, found = (ffmpeg(f"-c:v {decoder} -i", file, "-f rawvideo -pix_fmt rgba -") for file in (source, clip))
     assert found == expected[len(expected) // 2 :] and min(found[3::4]) < 5
-    assert "transparency" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 @pytest.mark.parametrize(
@@ -182,7 +183,7 @@ def test_a_background_fills_transparent_areas(
     ffmpeg(HALF_TRANSPARENT, options, source := tmp_path / name)
     pixels = displayed(cut_one(source, tmp_path / "white", 0.2, background="white")).reshape(32, 64, 3)
     assert np.abs(pixels[16, [8, 56]] - [(208, 64, 32), (255, 255, 255)]).max() < 6
-    assert "transparency" not in caplog.text
+    assert get_warnings(caplog) == []
     cut_one(source, tmp_path / "plain")
     assert "transparency" in caplog.text
 

@@ -11,6 +11,7 @@ import pytest
 
 from support.media.cut_files import H264, cut_one, probe, read_audio, read_times
 from support.media.ffmpeg_cli import ffmpeg
+from support.warning_lists import get_warnings
 from video_features import SegmentRow, cut
 
 pytestmark = pytest.mark.slow
@@ -180,8 +181,8 @@ def test_a_row_beyond_the_end_causes_a_warning(
 ) -> None:
     write_microphones(source := tmp_path / name, 1, "-c:a pcm_s16le")
     for end in (1.01, 1.5, 2, 2.02, None):
-        cut_one(source, tmp_path / "clips", 0.3, end, **options)
-    assert "shorter" not in caplog.text
+        cut_one(source, tmp_path / f"until {end}", 0.3, end, **options)
+    assert get_warnings(caplog) == []
     cut_one(source, tmp_path / "clips", 1, 2.5, **options)
     assert "0.50 s shorter" in caplog.text
 

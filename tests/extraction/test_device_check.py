@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import torch
 
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import load
 from video_features.runtimes import devices, model_runner
 from video_features.runtimes.base import ModelSpec, Placement
@@ -78,7 +79,7 @@ def test_agreement_is_checked_once_per_version(
     assert mac.loads.count("cpu") == 2
     monkeypatch.setattr("video_features.extraction.extractor.get_library_versions", lambda: {"torch": "9.0"})
     extract_colour()
-    assert mac.loads.count("cpu") == 3 and "runs on the CPU" not in caplog.text
+    assert mac.loads.count("cpu") == 3 and get_warnings(caplog) == []
 
 
 @pytest.mark.parametrize("factor", [1.01, float("nan")])
@@ -130,7 +131,8 @@ class Noise(torch.nn.Module):
 
 def test_requested_mps_is_not_blamed_for_a_random_model(mac: Mac, caplog: pytest.LogCaptureFixture) -> None:
     load(Noise(), runtime="torch", device="cpu").load_on(devices.choose_device("mps"))
-    assert mac.loads == ["cpu", "mps"] and "wrong values" not in caplog.text
+    assert mac.loads == ["cpu", "mps"]
+    assert_warnings(get_warnings(caplog), "random weights")
 
 
 def test_default_device_of_a_worker_process_is_checked(mac: Mac) -> None:

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, write_audio, write_video
+from support.warning_lists import get_warnings
 from video_features import SettingsError, load, read_list
 from video_features.cli.main import cli
 from video_features.inputs.segment_tables import read_segment_table
@@ -110,7 +111,7 @@ def test_start_without_an_end_names_precut(caplog) -> None:
     write_clips("v/a.mp4")
     table = "audiocap_id,youtube_id,start_time,caption\n1,a,3,a dog"
     assert read(table, precut=True) == [("v/a.mp4", None, None)]
-    assert "precut" not in str(caplog.messages)
+    assert get_warnings(caplog) == []
     assert read(table) == [("v/a.mp4", 3, None)]
     assert "precut=True" in caplog.text
 

@@ -4,6 +4,7 @@ import PIL.Image
 import pytest
 
 from support.media.media_files import gray_frames, write_video
+from support.warning_lists import get_warnings
 from video_features import plan
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -28,4 +29,6 @@ def test_no_pattern_for_unsupported_archives_is_suggested(tmp_path, caplog):
     write_video(tmp_path / "a.mp4", gray_frames(2))
     (tmp_path / "clips.rar").touch()
     list(plan(tmp_path, "colour"))
-    assert "clips.rar" in caplog.text and "*.rar" not in caplog.text
+    (warning,) = get_warnings(caplog)
+    cause, hint = warning.split("; ")
+    assert "clips.rar" in cause and hint.startswith("unpack with")

@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 
 from support.media.packet_loss import CODECS, DAMAGED_FRAMES, lossy, packets
+from support.warning_lists import assert_warnings
 from video_features import MediaError, load
 from video_features.media import Frame, ReadOptions, iter_samples, open_source
 from video_features.media.timeline.segments import Segment
@@ -119,4 +120,5 @@ def test_recording_cut_at_either_end_is_not_damaged(tmp_path: Path, codec: str, 
     path.write_bytes(b"".join([*found[:HEADERS], *found[max(HEADERS, start) : stop]]))
     frames, warnings = read(path, damaged="fail")
     assert len(frames) > 10
-    assert not any("damaged" in text for text in warnings)
+    if warnings:  # the frames before the first keyframe may not be decodable
+        assert_warnings(warnings, "packets produced no frame")

@@ -223,7 +223,7 @@ def test_jump_with_continuous_audio_is_not_a_gap(tmp_path: Path) -> None:
     interrupted = written("interrupted.ts", lambda k: k if k < 13_000 else k + 30 * 16_000)
     for gaps in ("skip", "fail"):
         outcome = extracted(lecture, fps=1, gaps=gaps)
-        assert len(frame_indices(outcome)) == 32 and not [text for text in outcome.warnings if "gap" in text]
+        assert len(frame_indices(outcome)) == 32 and not outcome.warnings
     assert len(frame_indices(extracted(interrupted, fps=1, gaps="skip"))) == 2
     assert "the video timestamps jump" in extracted(interrupted, fps=1, gaps="fail").reason
 

@@ -16,6 +16,7 @@ from PIL import Image, features
 
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
+from support.warning_lists import get_warnings
 from video_features import MediaError, SettingsError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.settings import FrameSettings
@@ -332,7 +333,7 @@ def test_heic_padding_and_alpha(tmp_path: Path) -> None:
 def test_shot_detection_inherits_the_settings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = write_hdr(tmp_path / "a.mp4", "smpte2084", "libx264", frames=3)
     (planned,) = plan(path, "colour", per="shot", tone_map="mobius")
-    assert set(planned.shapes) == {"shots", "colour"} and "HDR" not in caplog.text
+    assert set(planned.shapes) == {"shots", "colour"} and get_warnings(caplog) == []
 
 
 def test_ordinary_video_is_not_affected(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ Each stream's frames have their own gray level, which identifies the stream.
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -143,7 +144,8 @@ def test_selection_between_two_videos_matches_ffmpeg(tmp_path: Path, name: str) 
     log = subprocess.run(command, capture_output=True, check=True, text=True).stderr
     with open_source(path) as source:
         assert f"Stream #0:{source.video.describe().stream} -> #0:0" in log
-        assert "single image" not in "".join(source.warnings.texts())
+        (warning,) = source.warnings.texts()
+    assert len(re.findall(r"\(mpeg4, \d+×\d+\)", warning)) == 2  # neither stream is described as a single image
 
 
 @pytest.mark.parametrize("after", [0, 500])

@@ -29,6 +29,7 @@ from support.models.custom_project import (
     save,
 )
 from support.running import run_cli
+from support.warning_lists import get_warnings
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 
 pytestmark = pytest.mark.slow
@@ -240,7 +241,7 @@ def test_selected_modules_are_normalized():
 
 def test_ordinary_transform_gets_no_warning(caplog):
     embed(Apply(mean_color), transform=v2.Compose([v2.RandomHorizontalFlip(0), v2.Resize(8)]), stack_size=4)
-    assert "WARNING" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_class_with_a_dimension_is_probed_too(caplog):

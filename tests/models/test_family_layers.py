@@ -13,6 +13,7 @@ from torch import nn
 
 from support.models import tiny_hf_audio, tiny_hf_image, tiny_hf_video
 from support.models.hub_models import load_published
+from support.warning_lists import get_warnings
 from video_features import SettingsError, embed_text, load
 from video_features.cli.main import cli
 
@@ -95,7 +96,7 @@ def test_audio_transformers(name, hf_audio, runtime, tmp_path, caplog):
     assert_close(run(layers="all"), states[:, 1:])
     assert_close(run(modules=name_block(model, 0)), states[:, 1])
     assert_close(run(layers=[1], every="1s"), states[:, 1:2].mean(0, keepdim=True))
-    assert "OpenVINO cannot" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_audio_module_at_another_rate_is_refused(hf_audio):

@@ -18,6 +18,7 @@ from safetensors.torch import load_file, save_file
 
 from support.models.random_checkpoints import save_random, save_tokenizer
 from support.models.tiny_hf_image import MODELS, SIZE, TEXT, VISION, checkpoint, pixels
+from support.warning_lists import get_warnings
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 
 __all__ = ["checkpoint"]
@@ -225,7 +226,7 @@ def test_default_output_of_tested_architectures(
     expected = output.last_hidden_state.mean((2, 3)) if name == "ConvNext" else output.pooler_output
     features = load("hf_image", model=str(folder), runtime="torch").extract(frames, source_fps=25)
     assert largest_error(features.embeddings, expected) <= 1e-5
-    assert "not been tested" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 @pytest.mark.slow

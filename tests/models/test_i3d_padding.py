@@ -17,6 +17,7 @@ from torch import Tensor
 from torch.nn import functional
 
 from support.media.media_files import gray_frames, write_video
+from support.warning_lists import assert_warnings
 from video_features import compare, extract, load
 from video_features.cli.main import cli
 from video_features.models.i3d import modeling_i3d
@@ -94,7 +95,7 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     out = tmp_path / "out"
     settings: dict[str, Any] = {"weights": checkpoint, "stack_size": frames, "runtime": "torch", "output": out}
     list(extract(videos, recipe="fvd", **settings))
-    assert "outdated" not in str(compare(out, out).warnings)
+    assert_warnings(compare(out, out).warnings, "biased upward", "the same 4 videos", "no real-vs-real baseline")
     sidecar = next(out.rglob("a_*.json"))
     metadata = json.loads(sidecar.read_text())
     del metadata["versions"]["video_features_revision"]

@@ -15,6 +15,7 @@ from torch import nn
 
 from support.media.media_files import write_audio
 from support.running import run_cli
+from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
     SettingsError,
@@ -181,7 +182,7 @@ def test_readers_take_linked_versions_for_one_model(caplog):
     run(write_toy("np.array([+frames, 1.0])", body=body), "ab", assume_unchanged=True)
     assert "b" in [Path(hit.path).name for hit in search("out", like="a")]
     assert len(list(iter_features("out"))) == 2
-    assert "different settings" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_recipe_writes_the_files_of_all_linked_versions():
@@ -355,7 +356,7 @@ def test_held_extractor_counts_by_its_settings_and_weights(caplog):
     run(hold(""))
     assert run(hold("device='cpu'"), "ab") == ["skipped", "done"]
     assert count_models("ab") == 1
-    assert "not compared" not in caplog.text
+    assert get_warnings(caplog) == []
     assert "(changed: held)" in get_conflict(hold("dtype='float16'"))
     Path("w.txt").write_text("22")
     assert "other weights" in get_conflict(hold(""), assume_unchanged=True)
@@ -419,7 +420,7 @@ def test_hint_for_random_weights_ends_the_conflicts(caplog):
     assert all(word in reason for word in ("changed: net", "manual_seed", "load_model", "overwrite"))
     assert run(define_toy("net.bias", top=top.format(0)), overwrite=True) == ["done"]
     assert run(define_toy("net.bias", top=top.format(0))) == ["skipped"]
-    assert "not compared" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_analysis_accepts_a_legacy_folder_with_only_the_first_checkpoint():

@@ -36,6 +36,7 @@ from support.media.spoken_audio import (
 )
 from support.mocks.model_hub import Hub, serving_hub
 from support.models.memoized_models import memoize_by_input
+from support.warning_lists import get_warnings
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
@@ -171,7 +172,7 @@ def test_repeated_sentences_are_neither_dropped_nor_multiplied(
 ) -> None:
     recording = Recording().say(*["conf-getpin"] * 10, pause=0.4)
     assert_matches(transcribe(recording), recording)
-    assert "may be missing" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_model_that_never_ends_its_text_does_not_loop(

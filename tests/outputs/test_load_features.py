@@ -22,6 +22,7 @@ from support.media.media_files import gray_frames, write_video
 from support.mocks.s3_server import delete, objects, put, s3
 from support.outputs import legacy_outputs
 from support.outputs.packed_datasets import extracted
+from support.warning_lists import get_warnings
 from video_features import (
     Features,
     OutputError,
@@ -538,4 +539,4 @@ def test_folder_of_videos_gets_one_line(tmp_path: Path, caplog: pytest.LogCaptur
 
     caplog.clear()
     save(videos, "save_numpy", make_features("clip"))
-    assert len(list(iter_features(videos))) == 1 and "first run" not in caplog.text
+    assert len(list(iter_features(videos))) == 1 and get_warnings(caplog) == []

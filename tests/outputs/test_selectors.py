@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from support.outputs.metric_sets import write_run
 from support.outputs.viewer_run import write_features
+from support.warning_lists import assert_warnings
 from video_features import (
     MediaError,
     OutputError,
@@ -126,7 +127,7 @@ def test_small_comparison_mentions_only_what_it_has(tmp_path: Path) -> None:
         write_run(tmp_path / name, embeddings, settings=settings) for name, embeddings in zip("ab", videos, strict=True)
     ]
     result = compare(runs[0], runs[1], "fd")
-    warnings = " ".join(result.warnings)
-    assert "correlated" in warnings and "no real-vs-real baseline" in warnings
-    assert "its baseline" not in warnings and "prdc" not in warnings
+    assert_warnings(result.warnings, "biased upward", "correlated", "same 2 videos", "no real-vs-real baseline for fd:")
+    assert ["baseline" in warning for warning in result.warnings] == [False, False, False, True]
+    assert result.warnings[1].endswith("use more videos")  # not prdc, which was not computed
     assert "configuration=0123456789ab," in result.protocol

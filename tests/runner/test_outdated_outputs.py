@@ -15,6 +15,7 @@ from torch import nn
 from plugins import colour
 from support.media.media_files import write_video
 from support.running import extract_all
+from support.warning_lists import assert_warnings
 from video_features import compare
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter
@@ -165,7 +166,8 @@ def test_compare_reports_legacy_pwc(videos: list[Path], monkeypatch: pytest.Monk
         metadata = json.loads(sidecar.read_text())
         metadata["weights"]["pwc"] = metadata["weights"]["wide"]
         sidecar.write_text(json.dumps(metadata))
-    assert "outdated" not in str(compare(root, root).warnings)
+    warnings = compare(root, root).warnings
+    assert_warnings(warnings, "biased upward", "correlated", "the same 2 videos", "no real-vs-real baseline")
     backdate(root, computed_by=2)
     assert "outdated flow features" in str(compare(root, root).warnings)
 

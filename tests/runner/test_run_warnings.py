@@ -15,6 +15,7 @@ from click.testing import CliRunner
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.models import transparent_models
+from support.warning_lists import get_warnings
 from video_features import extract, load, plan, read_list
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
@@ -120,7 +121,7 @@ def test_prompts_without_predictions(caplog: pytest.LogCaptureFixture, videos: l
     load("prompted")
     load("own_prompts", pred_texts="a dog")
     plan(videos, "prompted", pred_texts=["a dog"], show_pred=True)
-    assert "pred_texts" not in caplog.text
+    assert get_warnings(caplog) == []
 
 
 def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:

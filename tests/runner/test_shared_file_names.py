@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.stress.changing_archive import encode, to_content
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import load_features, open_index
 from video_features.cli.main import cli
 
@@ -50,7 +51,7 @@ def test_name_that_fits_several_videos_warns(
     assert load("a") == 1
     extract_list("run2/a.avi", format=format)
     assert [load(name) for name in ("run1/a.avi", "run1/a", "run2/a", "b")] == [1, 1, 2, 3]
-    assert "several videos" not in caplog.text
+    assert_warnings(get_warnings(caplog), "is saved as")
     for name in ("a", "a.avi"):
         caplog.clear()
         assert [load(name), load(name)] == [1, 1]

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from support.models import transparent_models
+from support.warning_lists import get_warnings
 from video_features import extract, load, plan
 
 FRAMES = np.zeros((420, 48, 64, 3), np.uint8)
@@ -47,8 +48,8 @@ def test_each_suggested_stride_gives_its_clips(caplog):
 )
 def test_only_gaps_of_a_default_stride_are_reported(caplog, feature, settings, count):
     count_clips(feature, **settings)
-    assert len(list_warnings(caplog)) == count
-    assert "v-iashin" not in caplog.text
+    assert get_warnings(caplog) == list_warnings(caplog)
+    assert [warning.count("step_size=") for warning in list_warnings(caplog)] == [2] * count  # only i3d has a third
 
 
 def test_advice_changes_only_the_model_with_gaps(caplog):

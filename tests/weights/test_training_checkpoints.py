@@ -10,6 +10,7 @@ import torch
 import torchvision
 from torch import nn
 
+from support.warning_lists import get_warnings
 from video_features import load
 from video_features.weights import WeightsError, load_state_dict_strict, read_checkpoint
 from video_features.weights.selection import LoadOptions
@@ -107,7 +108,7 @@ def test_incomplete_copy_is_named(check_loads, caplog):
 
 def test_copy_beside_the_main_state_dict_is_named(check_loads, caplog):
     check_loads({"model": OTHER, "model_ema": WANTED}, key="model_ema")
-    assert "also has" not in caplog.text
+    assert get_warnings(caplog) == []
     check_loads({"model": WANTED, "model_ema": prefixed("module.", OTHER)})
     assert "using model, but it also has model_ema" in caplog.text
 

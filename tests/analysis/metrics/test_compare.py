@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from support.mocks.s3_server import s3
 from support.outputs.metric_sets import write_run
+from support.warning_lists import assert_warnings
 from video_features import OutputError, SettingsError, compare, convert, extract
 from video_features.cli.main import cli
 
@@ -78,7 +79,8 @@ def test_mismatched_features_need_force(overrides: dict[str, Any], conflict: str
 def test_uneven_time_steps_get_a_warning() -> None:
     run = write_run(Path("sparse"), VIDEOS, settings={"keyframes": True})
     assert "unequal times" in CliRunner().invoke(cli, ["compare", str(run), str(run), "--json"]).stdout
-    assert "unequal times" not in CliRunner().invoke(cli, ["compare", "real", "made", "--json"]).stdout
+    warnings = compare("real", "made").warnings
+    assert_warnings(warnings, "biased upward", "correlated", "the same 8 videos", "no real-vs-real baseline")
 
 
 def test_folder_with_several_models_or_settings() -> None:

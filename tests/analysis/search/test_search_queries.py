@@ -18,6 +18,7 @@ from support.media.media_files import write_video
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.outputs.viewer_run import fetch, fetch_when_indexed, serving, write_features
 from support.running import run_cli
+from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
     SettingsError,
@@ -162,7 +163,8 @@ def test_ignored_transparency_is_reported(caplog: pytest.LogCaptureFixture) -> N
         "icon.png: transparency",
         "image 2: transparency",
     ]
-    assert "--background" not in caplog.text
+    hints = [message.split("; ")[1:] for message in caplog.messages]
+    assert hints == [["convert the image to opaque 8-bit RGB first"]] * 2  # search has no --background
     with serving(Path("out")) as address:
         assert (
             "transparency" in fetch(address, "api/features/0/search", Path("icon.png").read_bytes())[1]["warnings"][0]
@@ -182,7 +184,7 @@ def test_text_beyond_the_context_is_reported(
     pytest.importorskip(runtime)
     settings: dict[str, Any] = {"model": str(model[0] / "tiny"), "runtime": runtime, "device": "cpu"}
     embed_text("hf_image", "dog " * 18, **settings)
-    assert "truncated" not in caplog.text
+    assert get_warnings(caplog) == []
     embed_text("hf_image", ["rain", "dog " * 19], **settings)
     assert caplog.text.count("reads 20 tokens") == 1
     for count in (2, 3):  # the second time, the prompts' embeddings are cached

@@ -22,6 +22,7 @@ from torch.utils._pytree import tree_leaves
 
 from plugins import colour
 from support.platforms import IS_X86
+from support.warning_lists import assert_warnings
 from video_features import load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
@@ -143,10 +144,10 @@ def test_fallback_to_the_cpu_is_logged_with_its_reason(
     )
     host = ModelHost(stream)
     host.load(Placement(Device("cpu")), "")
-    if reason is None:
-        assert host.device_transform is not None and "on the CPU" not in caplog.text
-    else:
-        assert host.device_transform is None and reason in caplog.text
+    assert (host.device_transform is not None) == (reason is None)
+    messages = [record.getMessage() for record in caplog.records if record.module == "model_host"]
+    reasons = [] if reason is None else [reason]
+    assert_warnings(messages, *reasons)
 
 
 class TrafficCounter(TorchDispatchMode):

@@ -25,6 +25,7 @@ from support.mocks.dataset_hub import Hub, serve_fake_hub
 from support.mocks.servers import Clock
 from support.outputs.packed_datasets import extracted, videos
 from support.platforms import IS_WINDOWS
+from support.warning_lists import get_warnings
 from video_features import OutputError, SettingsError, extract, open_index, push
 from video_features.cli.main import cli
 from video_features.outputs.export.dataset_card import FeatureGroup, render_dataset_card
@@ -330,8 +331,9 @@ def test_legacy_parquet_that_datasets_cannot_load_warns(tmp_path: Path, caplog: 
     assert f"{folder}: the `datasets` library cannot load these legacy files: {name}" in caplog.text
     to_convert, to_push = re.findall("`video-features (.*?)`", caplog.text)
     assert CliRunner().invoke(cli, shlex.split(to_convert)).exit_code == 0
+    caplog.clear()
     result = CliRunner().invoke(cli, [*shlex.split(to_push), "--dry-run"])
-    assert 'load_dataset("me/my-videos", "colour x")' in result.stdout and "cannot load" not in result.stderr
+    assert 'load_dataset("me/my-videos", "colour x")' in result.stdout and get_warnings(caplog) == []
 
 
 def test_uploaded_lance_dataset_is_complete(tmp_path: Path) -> None:

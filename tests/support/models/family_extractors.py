@@ -23,7 +23,7 @@ from video_features import Extractor, load
 
 FRAME = np.zeros((180, 240, 3), np.uint8)
 PUBLISHED = [(name, *variant) for name, family in FAMILIES.items() for variant in family.variants]
-# {feature: names of tiny random checkpoints}, created by the fixtures named after the features
+# {feature: names of tiny random checkpoints}. The test module needs a checkpoint fixture named after each feature.
 RANDOM = {
     "hf_video": [*tiny_hf_video.MODELS, *tiny_hf_video.MODELS_WITH_TEXT],
     "hf_image": [*tiny_hf_image.MODELS],
