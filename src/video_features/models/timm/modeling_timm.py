@@ -33,6 +33,9 @@ log = logging.getLogger(__name__)
 # If a checkpoint does not fit the model, it is compared with up to this many other models, so that the error can name
 # the right model. Each comparison takes about 0.05 s.
 MAX_CANDIDATES = 20
+# Swin's ImageNet-22k checkpoints follow Google's list of 21,843 classes, but its last two classes take the places of
+# two that have no images: data/imagenet22k_dataset.py of microsoft/Swin-Transformer at f82860bfb522.
+SWIN_MOVED_CLASSES = {9205: 21841, 15027: 21842}  # {index of the logit: index in Google's list}
 
 
 def create_empty_model(name: str) -> Any:
@@ -204,5 +207,10 @@ def get_timm_labels(model: Any) -> list[str]:
     subset = timm.data.infer_imagenet_subset(model.pretrained_cfg)
     if subset is None:
         return [f"class {index}" for index in range(model.num_classes)]
+    indices = list(range(model.num_classes))
+    # timm infers the list from the number of classes alone.
+    if subset == "imagenet-22k" and model.pretrained_cfg.get("architecture", "").startswith("swin"):
+        subset = "imagenet-21k-goog"
+        indices = [SWIN_MOVED_CLASSES.get(index, index) for index in indices]
     info = timm.data.ImageNetInfo(subset)
-    return [info.index_to_description(index) for index in range(model.num_classes)]
+    return [info.index_to_description(index) for index in indices]

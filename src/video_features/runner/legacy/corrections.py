@@ -17,7 +17,9 @@ from .family_defects import (
     had_other_task,
     had_reference_padding,
     had_unaligned_warp,
+    has_predictions,
     has_pytorch_i3d_checkpoint,
+    is_swin_22k,
     may_follow_i3d_checkpoint,
     takes_task_from_checkpoint,
     uses_padded_tencrop,
@@ -92,6 +94,7 @@ CORRECTIONS = (
         took_window_for_clip,
     ),
     Correction(6, "it saved the predictions of the middle input instead of their mean", pools_predictions),
+    Correction(7, "its predictions have wrong class names; the embeddings are correct", is_swin_22k, has_predictions),
 )
 
 

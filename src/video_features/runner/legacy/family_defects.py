@@ -1,7 +1,8 @@
-"""Detects legacy defects in specific model families: I3D, PWC-Net and Whisper. See `CORRECTIONS` for the defects."""
+"""Detects legacy defects in specific model families: I3D, PWC-Net, Swin and Whisper. See `CORRECTIONS`."""
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from ...extraction import Extractor
@@ -16,6 +17,9 @@ from ...outputs.provenance import Provenance
 from ...results import Features
 from ...settings.feature_settings import CheckpointDefault
 from .video_probe import VideoProbe
+
+# The Swin V2 models for 192 pixels have no other weights, so their tag may be omitted. A Hub name may have a revision.
+SWIN_22K_NAME = re.compile(r"(swin\w+\.ms_in22k|swinv2_\w+_192)(@|$)")
 
 
 def align_legacy_settings(
@@ -33,6 +37,15 @@ def align_legacy_settings(
     if recipe_has_changed and not overwrite:
         old["tail"] = new["tail"]
     return old, new
+
+
+def is_swin_22k(extractor: Extractor) -> bool:
+    return extractor.feature == "timm" and any(SWIN_22K_NAME.search(stream.model) for stream in extractor.streams)
+
+
+def has_predictions(probe: VideoProbe, features: Features) -> bool:
+    files = features.record.get("bytes") or ()  # a run without `show_pred` does not read a file of predictions
+    return any(name.endswith("_pred.jsonl") for name in files) or bool(features.predictions)
 
 
 def had_reference_padding(extractor: Extractor) -> bool:
