@@ -5,7 +5,6 @@ The reference saved its features of a sample video for its own tests, and its do
 
 from __future__ import annotations
 
-import math
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -25,12 +24,14 @@ REPOSITORY_URL = "https://github.com/v-iashin/video_features/raw/40c3f29b991d3f5
 # Both tools see the same pixels, but the reference ran on a GPU, and CLIP in fp16: its own outputs for two batch sizes
 # differ by 0.004. A crop that is off by one pixel moves ResNet-34's embeddings by at least 0.047.
 SAME_INPUT_TOLERANCE = 0.01
-# The reference re-encodes the video for S3D, which leaves a cosine similarity of 0.998, or about 0.06. For VGGish it
-# uses another resampler, whose effect on the trained model has not been measured. In the saved outputs of both models,
-# consecutive embeddings differ by at least 0.23.
-RESAMPLED_INPUT_TOLERANCE = 0.15
+# The reference re-encodes the video for S3D. That moves a clip's embedding by up to 0.065 with trained ResNets and
+# X-CLIP. Swapped channels, a missing normalization or a squashed frame move it by at least 0.17.
+S3D_TOLERANCE = 0.12
+# With synthetic weights, the reference's resampler moves VGGish's embeddings by 0.003. Resampling without a low-pass
+# filter moves them by 0.045, and a gain of 3 dB by 0.18.
+VGGISH_TOLERANCE = 0.03
 # The reference re-encodes a video to change its frame rate. On the sample videos, that moves the logits of SigLIP, ViT
-# and ResNet-50 by up to 0.7.
+# and ResNet-50 by up to 0.7. Omitting the normalization moves ResNet-50's logits by 5.
 LOGIT_TOLERANCE = 1.0
 # `fast` promises a cosine similarity of 0.999, which is this relative error.
 FAST_ALLOWANCE = 0.045
@@ -62,6 +63,7 @@ class PublishedCase(ABC):
         seconds: The length of the excerpt, at the start of the video, that suffices for the comparison.
         is_default: Whether the case runs if the user names its feature, but no model.
         rounds_crop_up: Whether the result came from the center crop of torchvision 0.8.
+        is_tolerance_estimated: True until the case has passed with trained weights.
     """
 
     label: str
@@ -71,6 +73,7 @@ class PublishedCase(ABC):
     seconds: float
     is_default: bool = True
     rounds_crop_up: bool = False
+    is_tolerance_estimated: bool = True
 
     @property
     def model(self) -> str | None:
@@ -133,7 +136,11 @@ class LogitsCase(PublishedCase):
         for entry in features.predictions[self.feature][0].classes:
             first_synonym = entry.label.partition(",")[0]
             top_logits.setdefault(first_synonym, entry.logit)
-        actual = np.array([top_logits.get(label, math.inf) for label in self.logits])
+        for label in self.logits:
+            if label not in top_logits:
+                found = ", ".join(top_logits)
+                raise ValueError(f"the published class {label!r} is not among the top predictions: {found}")
+        actual = np.array([top_logits[label] for label in self.logits])
         return float(np.abs(actual - expected).max())
 
     def get_tolerance(self, *, is_fast: bool) -> float:
@@ -159,6 +166,7 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("clip", "ViT-B_32_1_None_clip", "1bc1c7efafe320dc51348cb9e4d946826cd96378"),
         seconds=1.6,
         num_steps=32,
+        is_tolerance_estimated=False,
     ),
     LogitsCase(
         label="clip logits",
@@ -167,6 +175,7 @@ CASES: tuple[PublishedCase, ...] = (
         video=SECOND_VIDEO,
         logits=CLIP_LOGITS,
         seconds=2,
+        is_tolerance_estimated=False,
     ),
     FeaturesCase(
         label="resnet50",
@@ -186,6 +195,7 @@ CASES: tuple[PublishedCase, ...] = (
         num_steps=32,
         rounds_crop_up=True,
         is_default=False,
+        is_tolerance_estimated=False,
     ),
     LogitsCase(
         label="timm logits",
@@ -210,7 +220,7 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("s3d", "None_None_None_s3d", "b6490f3e162112c8338216c91402ca59465cc6ff"),
         seconds=2.7,
         num_steps=1,
-        tolerance=RESAMPLED_INPUT_TOLERANCE,
+        tolerance=S3D_TOLERANCE,
     ),
     FeaturesCase(
         label="vggish",
@@ -218,7 +228,7 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("vggish", "vggish", "dce8765b5a7e8350a1ce1ac9ad5cbf455e3d00d8"),
         seconds=5,
         num_steps=5,
-        tolerance=RESAMPLED_INPUT_TOLERANCE,
+        tolerance=VGGISH_TOLERANCE,
     ),
     FeaturesCase(
         label="i3d rgb",

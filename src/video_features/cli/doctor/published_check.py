@@ -69,6 +69,7 @@ class Sample:
 class Measurement:
     error: float
     tolerance: float
+    is_tolerance_estimated: bool
     runtime: str
     speed: float  # seconds of video per second
 
@@ -172,6 +173,7 @@ def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) ->
     return Measurement(
         error=float(np.max(errors)),
         tolerance=case.get_tolerance(is_fast=mode.is_fast),
+        is_tolerance_estimated=case.is_tolerance_estimated or mode.is_fast,  # `fast` has only been simulated
         runtime=runtime,
         speed=float(features.end_seconds[-1]) / elapsed_seconds,
     )
@@ -179,7 +181,8 @@ def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) ->
 
 def _judge(case: PublishedCase, mode: Mode, measurement: Measurement) -> Result:
     has_passed = measurement.error <= measurement.tolerance  # False for NaN
-    description = f"error {measurement.error:.2g}, tolerance {measurement.tolerance:g}, with {measurement.runtime}"
+    kind = "estimated tolerance" if measurement.is_tolerance_estimated else "tolerance"
+    description = f"error {measurement.error:.2g}, {kind} {measurement.tolerance:g}, with {measurement.runtime}"
     return Result(case, mode, "ok" if has_passed else "FAILED", description, measurement)
 
 
@@ -222,5 +225,8 @@ def _format_cells(result: Result) -> tuple[str, ...]:
     if measured is None:
         cells = ("", "", "", "")
     else:
-        cells = (measured.runtime, f"{measured.error:.2g}", f"{measured.tolerance:g}", f"{measured.speed:.1f}")
+        tolerance = f"{measured.tolerance:g}"
+        if measured.is_tolerance_estimated:
+            tolerance += " (estimated)"
+        cells = (measured.runtime, f"{measured.error:.2g}", tolerance, f"{measured.speed:.1f}")
     return (result.case.label, result.mode.name, *cells, result.verdict)
